@@ -158,9 +158,9 @@ test-replicas: build-static $(released_dir)/metastore-core ## Run every scenario
 test-kubernetes: ## Run a Kubernetes API server on the pod, and on three members that fail; ONLY=a,b selects (needs root and Go).
 	@OPTIMISED=1 $(pytest) tests/kubernetes/apiserver -v -rfEsP --dockerfile $(selection)
 
-test-hosts: build-static ## Follow the manual on Debian hosts with systemd; ONLY=a,b selects scenarios, DEBIAN=trixie a release (needs root).
+test-hosts: build-static $(released_dir)/metastore-migrate ## Follow the manual on Debian hosts with systemd; ONLY=a,b selects scenarios, DEBIAN=trixie a release (needs root).
 	@. .ci/env; export $(call binaries,optimised/debug); \
-	$(pytest) tests/hosts -v $(selection) $(if $(DEBIAN),--debian "$(DEBIAN)")
+	METASTORE_RELEASED_DIR="$(cache)/released" $(pytest) tests/hosts -v $(selection) $(if $(DEBIAN),--debian "$(DEBIAN)")
 
 test-kubeadm: build-static ## Follow the manual on three control plane nodes of kubeadm; ONLY=a,b selects scenarios (needs root, Go and micromamba).
 	@. .ci/env; export $(call binaries,optimised/debug); \
@@ -276,15 +276,17 @@ keep-backup: build ## Let the programs write the sample of their newest backup f
 
 # The last release, built as for the tests, and as for users; the latter is a BEFORE for `make bench`. Only the programs
 # stay, because the target directory takes gigabytes.
-$(released_dir)/metastore-core: compile = . .ci/release-env; OPTIMISED=1 .ci/programs
+$(released_dir)/metastore-core $(released_dir)/metastore-migrate: compile = . .ci/release-env; . .ci/env; \
+  .ci/optimised cargo build --workspace --locked --bin=metastore-{core,sidecar,migrate} && \
+  echo "$$CARGO_TARGET_DIR/optimised/debug"
 $(released_dir)/release/metastore-core: compile = .ci/dist/compile
-$(released_dir)/metastore-core $(released_dir)/release/metastore-core:
+$(released_dir)/metastore-core $(released_dir)/metastore-migrate $(released_dir)/release/metastore-core:
 	@echo "step: build the released commit $(released)"
 	@git cat-file -e '$(released)^{commit}' || { echo "make: this clone lacks $(released); fetch it, or set BEFORE" >&2; exit 1; }
 	@mkdir -p "$(@D)/source"; git archive $(released) | tar -x -C "$(@D)/source"; \
 	cd "$(@D)/source"; export CARGO_TARGET_DIR="$(@D)/target"; \
 	built=$$($(compile)); \
-	mv "$$built"/metastore-{sidecar,core} "$(@D)"
+	mv "$$built"/metastore-{sidecar,migrate,core} "$(@D)"
 	@rm -rf "$(@D)/source" "$(@D)/target"
 
 include .ci/release.mk

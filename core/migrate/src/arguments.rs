@@ -122,7 +122,13 @@ pub(crate) enum MoveOut {
     /// Restore /var/lib/metastore.db, and start etcd
     Start(Assumptions),
     /// Start metastore again, unless etcd has started
-    Cancel(Assumptions),
+    Cancel {
+        /// Continue although etcd has served clients; its data is set aside
+        #[arg(long)]
+        discard_writes: bool,
+        #[command(flatten)]
+        assumptions: Assumptions,
+    },
 }
 
 #[derive(Debug, Subcommand)]
@@ -213,7 +219,9 @@ impl From<MoveOut> for Request {
             MoveOut::Stop(assumptions) => assumptions.for_step(Step::Stop(Direction::Out)),
             MoveOut::Export(assumptions) => assumptions.for_step(Step::Convert(Direction::Out)),
             MoveOut::Start(assumptions) => assumptions.for_step(Step::Start(Direction::Out)),
-            MoveOut::Cancel(assumptions) => assumptions.for_step(Step::Cancel),
+            MoveOut::Cancel { discard_writes, assumptions } => {
+                Self { discards_writes: discard_writes, ..assumptions.for_step(Step::Cancel) }
+            }
         }
     }
 }

@@ -21,7 +21,7 @@ use clap::{CommandFactory, Parser};
 use crate::arguments::{Arguments, Command, Kubeadm};
 use crate::failure::{Result, fail};
 use crate::host::{Invocation, records};
-use crate::steps::{drop_in, kubeadm, purge, unordered};
+use crate::steps::{control_plane, drop_in, purge, unordered};
 
 /// sysexits.h: the command line is wrong.
 const EX_USAGE: u8 = 64;
@@ -59,8 +59,8 @@ fn execute(command: Command) -> Result<()> {
         Command::Kubeadm(Kubeadm::StartApiServer) => {
             steps::run(&rules::Step::StartApiServer.into())
         }
-        Command::Kubeadm(Kubeadm::Configure) => kubeadm::configure(),
-        Command::Kubeadm(Kubeadm::ChangeImage { image }) => kubeadm::change_image(&image),
+        Command::Kubeadm(Kubeadm::Configure) => control_plane::configure(),
+        Command::Kubeadm(Kubeadm::ChangeImage { image }) => control_plane::change_image(&image),
         Command::LeaveDropIn => drop_in::leave(),
         Command::CheckPurge => purge::check(),
         Command::RetireEtcd => unordered::retire_etcd(),

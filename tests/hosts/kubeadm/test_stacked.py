@@ -1,17 +1,19 @@
 """Core in kubeadm's static Pod, as kubeadm.md describes."""
 
+import json
+
 import pytest
 from framework.pages import Page, filled
 from framework.waiting import until
 
 from hosts.kubeadm import certificates, node, supplies, undo
-from hosts.kubeadm.cluster import ETCDCTL, Cluster
+from hosts.kubeadm.cluster import ETCDCTL, KUBECTL, Cluster
 from hosts.kubeadm.reader import STATE, Reader, missing
 from hosts.kubeadm.writer import Writer
 from hosts.machine.host import Host
 from hosts.manual.member import removal
-from hosts.manual.migration import PROGRAM, Move, Operator
-from hosts.manual.moves import TO_ETCD, UNDO_START, UNDO_STOP
+from hosts.manual.migration import COMPLETE, PROGRAM, Move, Operator
+from hosts.manual.moves import CANCEL_DISCARDING, TO_ETCD, UNDO_START, UNDO_STOP
 from hosts.stage import Stage
 
 pytestmark = [pytest.mark.extended, pytest.mark.named]
@@ -29,6 +31,21 @@ stop_pod kube-apiserver
 stop_pod etcd
 sed -i 's|image: .*|image: {image}|' etcd.yaml &&
 mv etcd.yaml kube-apiserver.yaml manifests/
+"""
+# As many guides for a restore do. kubeadm's configuration keeps the old directory, with the old data.
+EDIT_DIRECTORY = """
+cd /etc/kubernetes
+stop_pod kube-apiserver
+stop_pod etcd
+cp -a /var/lib/etcd /var/lib/edited &&
+sed -i -e 's|/var/lib/etcd|/var/lib/edited|' -e '/--data-dir/a\\    - --quota-backend-bytes=4000000000' etcd.yaml &&
+mv etcd.yaml kube-apiserver.yaml manifests/
+"""
+REPLACE_DATA = """
+cd /etc/kubernetes
+stop_pod etcd
+mv /var/lib/edited /root/moving && mv {other} /var/lib/edited &&
+mv /root/moving /root/replaced && mv etcd.yaml manifests/
 """
 
 
@@ -96,6 +113,51 @@ def test_kubeadm_grows_from_one_node(stage: Stage) -> None:
         writer.check("the change of the image", is_core=True)
         cluster.grow(supplies.image_names()[1])
         writer.check("kubeadm's joins", is_core=True)
+
+
+def test_kubeadm_starts_no_api_server_on_other_data(stage: Stage) -> None:
+    cluster = Cluster(stage, supplies.OLD)
+    first = cluster.first
+    hands = operator(cluster)
+    provide(first)
+    first.run(f"ln -s /opt/{cluster.release.etcd}/etcdutl /usr/local/bin/")
+    Reader().enter(first, EDIT_DIRECTORY)
+    until(lambda: cluster.kubectl("create configmap after-the-edit"), "the API server runs again")
+
+    def refuse_other_data(other: str) -> None:
+        """The store is replaced between the last two steps."""
+        Reader().enter(first, REPLACE_DATA.format(other=other))
+        done = hands.attempt(first, START_API_SERVER)
+        assert done.status == 1 and "does not have the data that was moved" in done.errors, done
+        assert COMPLETE not in first.run(f"{PROGRAM} status")
+        assert not node.containers(first, "kube-apiserver")
+
+    hands.move(TO_CORE, stop_clients=lambda: hands.run(STOP_API_SERVER))
+    first.run("metastore-core restore /var/lib/etcd --data-dir /root/other --bump-revision 0")
+    refuse_other_data("/root/other")
+    Reader().enter(first, REPLACE_DATA.format(other="/root/replaced"))
+    assert COMPLETE in hands.run(START_API_SERVER)
+    cluster.kubectl("create configmap in-core")
+
+    hands.is_refused(first, TO_ETCD.prepare, "in /var/lib/etcd, but core runs the member host-a in /var/lib/edited")
+    settings = f"{KUBECTL} --namespace kube-system get configmap kubeadm-config --output yaml"
+    first.run(f"{settings} | sed 's|dataDir: /var/lib/etcd|dataDir: /var/lib/edited|' | {KUBECTL} replace --filename -")
+    for patch, problem in [
+        ({"volumes": [{"name": "etcd-data", "hostPath": {"path": "/var/lib/etcd"}}]}, "does not mount the host's"),
+        ({"containers": [{"name": "etcd", "args": ["--quota-backend-bytes=4096"]}]}, "raise --quota-backend-bytes"),
+    ]:
+        first.put("/root/patches/etcd.json", json.dumps({"spec": patch}))
+        hands.is_refused(first, f"{TO_ETCD.prepare.strip()} --patches /root/patches", problem)
+    prepared = hands.move(TO_ETCD, stop_clients=lambda: hands.run(STOP_API_SERVER))
+    assert "lacks the current value of --quota-backend-bytes" in prepared, prepared
+
+    first.run("mkdir /root/old; cp -a /var/lib/etcd/member /var/lib/edited/left.* /root/old")
+    refuse_other_data("/root/old")
+    hands.run(CANCEL_DISCARDING + "\n" + START_API_SERVER)
+    cluster.check_members(is_core=True)
+    move(cluster, TO_ETCD)
+    cluster.check_members(is_core=False)
+    cluster.kubectl("get configmaps after-the-edit in-core")
 
 
 def provide(host: Host) -> None:

@@ -35,6 +35,8 @@ def without_image(name: str) -> Fault:
 DROP_IN_FILE = "/etc/systemd/system/etcd.service.d/metastore.conf"
 
 CHECKSUMS = Fault("mv /root/*.sha256 /tmp", "mv /tmp/*.sha256 /root")
+# The script with which a purge of Debian's package deletes etcd's data.
+PURGE_SCRIPT = without("/var/lib/dpkg/info/etcd-server.postrm")
 CORE = without("/usr/bin/metastore-core")
 ETCDCTL = without("/usr/bin/etcdctl")
 ETCD_PROGRAM = without("/usr/bin/etcd")

@@ -95,7 +95,8 @@ class Operator:
         self.run(blocks.convert, converter)
         if "export" in blocks.convert:
             self.send_export()
-        self.run(blocks.start, converter, *first, *last)
+        started = self.run(blocks.start, converter, *first, *last)
+        assert "Verified " in started, started
         return prepared
 
     def follow_messages(self, host: Host) -> None:

@@ -10,6 +10,8 @@ TO_ETCDS_UNIT = Move(*(it.text() for it in steps.TO_ETCDS_UNIT))
 TO_ETCD = Move(*(it.text() for it in steps.TO_ETCD))
 UNDO_STOP, UNDO_START = (it.text() for it in steps.UNDO)
 UNDO_DISCARDING = f"{UNDO_START.strip()} --discard-writes"
+CANCEL = steps.CANCEL.text()
+CANCEL_DISCARDING = f"{CANCEL.strip()} --discard-writes"
 SERVERS = {TO_OWN_UNITS: OWN_UNITS, TO_ETCDS_UNIT: IN_PLACE, TO_ETCD: ETCD}
 
 

@@ -8,7 +8,7 @@ from framework.pages import filled
 from framework.waiting import until
 
 from hosts.manual import steps
-from hosts.manual.faults import DROP_IN_FILE
+from hosts.manual.faults import DROP_IN_FILE, PURGE_SCRIPT
 from hosts.manual.member import Member
 from hosts.manual.steps import Step
 from hosts.stage import Stage
@@ -18,6 +18,7 @@ UNITS = ("metastore-core", "metastore-sidecar")
 ETCD = "etcd.service runs etcd"
 IN_PLACE = "etcd.service runs metastore-core"
 OWN_UNITS = "metastore-core.service runs metastore-core"
+OWN_DIR = "/var/lib/metastore"
 ETCD_DIR = "/var/lib/etcd/default"
 Members = Sequence[Member]
 
@@ -78,6 +79,14 @@ def debian_etcd(stage: Stage, count: int = 1, is_careless: bool = False, **optio
     if count > 1:
         bootstrap_etcd(members)
     return with_history(members)
+
+
+def unpackaged_etcd(stage: Stage, count: int = 1, **options: object) -> list[Member]:
+    """Like `debian_etcd`, but no purge deletes the data, so metastore may move into etcd's unit."""
+    members = debian_etcd(stage, count, **options)
+    for member in members:
+        member.run(PURGE_SCRIPT.begin)
+    return members
 
 
 def bootstrap_etcd(members: Members) -> None:

@@ -6,14 +6,24 @@ from framework.waiting import throughout, until
 from hosts.manual import moves, procedures, steps
 from hosts.manual.faults import DROP_IN_FILE
 from hosts.manual.member import Member
-from hosts.manual.migration import EXPORT, PROGRAM, RECORD
+from hosts.manual.migration import COMPLETE, EXPORT, PROGRAM, RECORD
 from hosts.manual.moves import TO_ETCD, TO_ETCDS_UNIT, TO_OWN_UNITS, UNDO_START, UNDO_STOP, move, operator
-from hosts.manual.procedures import ETCD, ETCD_DIR, OWN_UNITS, SETTINGS, Members, debian_etcd, expect, together, write
+from hosts.manual.procedures import (
+    ETCD,
+    ETCD_DIR,
+    OWN_DIR,
+    OWN_UNITS,
+    SETTINGS,
+    Members,
+    debian_etcd,
+    expect,
+    together,
+    write,
+)
 from hosts.stage import Stage
 
 pytestmark = pytest.mark.extended
 
-OWN_DIR = "/var/lib/metastore"
 STOP_ETCD = "systemctl disable --now etcd"
 CONVERT = f"metastore-core restore {ETCD_DIR} --data-dir {OWN_DIR} --bump-revision 0; chown -R metastore: {OWN_DIR}"
 
@@ -65,7 +75,8 @@ def test_hosts_without_a_record_go_back(stage: Stage) -> None:
         before = member.contents()
         member.run(f"rm -f {RECORD} {EXPORT}")
         move_in(members)
-        assert "is complete" in member.run(f"{PROGRAM} status")
+        status = member.run(f"{PROGRAM} status")
+        assert "metastore runs on every member" in status and COMPLETE not in status, status
         moves.undo(members, before)
         move_in(members)
         write(members, "kept")
@@ -147,7 +158,7 @@ def start_etcd(member: Member) -> None:
 
 
 def test_an_export_is_restored_while_metastore_is_stopped(stage: Stage) -> None:
-    [member] = members = debian_etcd(stage)
+    [member] = members = procedures.unpackaged_etcd(stage)
     for blocks, data, option in [(TO_OWN_UNITS, OWN_DIR, ""), (TO_ETCDS_UNIT, ETCD_DIR, "--in-place")]:
         move(members, blocks)
         write(members, "kept")

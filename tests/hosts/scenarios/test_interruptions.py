@@ -5,7 +5,7 @@ import concurrent.futures
 import pytest
 from framework.waiting import until
 
-from hosts.manual import steps
+from hosts.manual import procedures, steps
 from hosts.manual.member import removal
 from hosts.manual.migration import EXPORT, PROGRAM, RECORD, Move
 from hosts.manual.moves import (
@@ -60,7 +60,7 @@ def move_and_write(members: Members, blocks: Move) -> str:
 
 
 def test_a_move_out_waits_for_an_etcd_that_restarts(stage: Stage) -> None:
-    first, converter, last = members = debian_etcd(stage, 3)
+    first, converter, last = members = procedures.unpackaged_etcd(stage, 3)
     hands = operator(members)
     contents = move_and_write(members, TO_ETCDS_UNIT)
     hands.run(TO_ETCD.prepare)
@@ -106,7 +106,7 @@ def begin_to_move_out(members: Members) -> None:
 
 
 def test_a_host_that_is_moving_out_follows_an_undo(stage: Stage) -> None:
-    first, *others = members = debian_etcd(stage, 3)
+    first, *others = members = procedures.unpackaged_etcd(stage, 3)
     hands = operator(members)
     for blocks in (TO_OWN_UNITS, TO_ETCDS_UNIT):
         before = first.contents()
@@ -144,7 +144,7 @@ def test_a_move_out_is_cancelled_without_a_lost_converter(stage: Stage) -> None:
 
 
 def test_an_undo_stops_metastore_on_a_read_only_disk(stage: Stage) -> None:
-    [member] = members = debian_etcd(stage)
+    [member] = members = procedures.unpackaged_etcd(stage)
     for blocks in (TO_OWN_UNITS, TO_ETCDS_UNIT):
         before = member.contents()
         move(members, blocks)

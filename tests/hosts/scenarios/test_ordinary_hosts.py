@@ -1,12 +1,11 @@
 """Migrations of hosts with a history: other disks, expiring leases, and members that were added or replaced."""
 
-import json
-
 import pytest
 from framework.waiting import until
 
 from hosts.manual import moves, procedures, steps
 from hosts.manual.faults import DROP_IN_FILE
+from hosts.manual.growth import add_member, growing_etcd
 from hosts.manual.member import Member, removal
 from hosts.manual.migration import EXPORT, PROGRAM
 from hosts.manual.moves import (
@@ -35,7 +34,7 @@ pytestmark = pytest.mark.extended
 
 
 def test_a_separate_log_moves_in_and_out(stage: Stage) -> None:
-    [member] = members = debian_etcd(stage, plain=["/srv/wal"])
+    [member] = members = procedures.unpackaged_etcd(stage, plain=["/srv/wal"])
     # A stale copy remains in the data directory.
     member.run("systemctl stop etcd; cp -a /var/lib/etcd/default/member/wal /srv/wal/etcd; chmod 755 /srv/wal")
     configure_etcd(member, "ETCD_WAL_DIR=/srv/wal/etcd\n")
@@ -189,31 +188,9 @@ def test_a_store_on_etcds_disk_survives_the_purge(stage: Stage) -> None:
     procedures.reboot(members)
 
 
-def add_member(stage: Stage, first: Member) -> Member:
-    new = installed(stage)
-    url = f"http://{new.host.name}:2380"
-    adding = f"etcdctl member add {new.host.name} --learner --peer-urls={url} --write-out=json"
-    added = json.loads(until(lambda: first.run(adding), "the member is added"))
-    names = ",".join(f"{it.get('name', new.host.name)}={it['peerURLs'][0]}" for it in added["members"])
-    settings = {"NAME": new.host.name, "INITIAL_CLUSTER": names, "INITIAL_CLUSTER_STATE": "existing"}
-    new.host.run(f"cat >>{SETTINGS}", stdin="".join(f"METASTORE_{name}={it}\n" for name, it in settings.items()))
-    new.run("systemctl enable --now metastore-core")
-    first.host.attempt(f"etcdctl --endpoints={first.host.address}:2379 member promote {added['member']['ID']:x}")
-    until(lambda: "true\n" not in first.run("etcdctl member list"), "the new member votes")
-    return new
-
-
 def test_an_undo_waits_for_members_that_were_added(stage: Stage) -> None:
-    [first] = members = debian_etcd(stage)
-    # It listens only on its network address.
-    first.exports["ETCDCTL_ENDPOINTS"] = f"http://{first.host.address}:2379"
-    first.run("systemctl stop etcd; rm -r /var/lib/etcd/default")
-    urls = {"CLIENT": f"http://{first.host.address}:2379", "PEER": f"http://{first.host.address}:2380"}
-    configure_etcd(first, "".join(f"ETCD_LISTEN_{kind}_URLS={url}\n" for kind, url in urls.items()))
-    configure_etcd(first, f"ETCD_ADVERTISE_CLIENT_URLS={urls['CLIENT']}\n")
-    configure_etcd(first, f"ETCD_INITIAL_ADVERTISE_PEER_URLS={urls['PEER']}\n")
-    first.run("systemctl start etcd")
-    before = procedures.with_history(members)[0].contents()
+    [first] = members = growing_etcd(stage)
+    before = first.contents()
     move(members, TO_OWN_UNITS)
     second, third = (add_member(stage, first) for _ in range(2))
 
@@ -256,7 +233,7 @@ def test_five_members_move_in_and_out(stage: Stage) -> None:
 
 
 def test_a_log_in_the_data_directory_and_an_unknown_directive_are_no_obstacle(stage: Stage) -> None:
-    [member] = members = debian_etcd(stage)
+    [member] = members = procedures.unpackaged_etcd(stage)
     member.run("systemctl stop etcd; cd /var/lib/etcd/default; mv member/wal .")
     configure_etcd(member, "ETCD_WAL_DIR=/var/lib/etcd/default/wal\n")
     # As the package's directives are to an older systemd.

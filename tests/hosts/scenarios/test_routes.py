@@ -77,7 +77,7 @@ def test_mistakes_with_the_own_units_lose_nothing(stage: Stage) -> None:
 
 @pytest.mark.extended
 def test_mistakes_with_etcds_unit_lose_nothing(stage: Stage) -> None:
-    members = debian_etcd(stage, 3)
+    members = procedures.unpackaged_etcd(stage, 3)
     there_and_back_with_mistakes(members, TO_ETCDS_UNIT)
     move(members, TO_ETCDS_UNIT)
     assert members[0].run(f"cat {faults.DROP_IN_FILE}") == steps.WRITTEN_DROP_IN.text()
@@ -87,6 +87,7 @@ def test_mistakes_with_etcds_unit_lose_nothing(stage: Stage) -> None:
     first.run("systemctl stop etcd")
     operator(members).is_refused(second.host, leave, "host-a does not respond")
     moves.leave_drop_in(members)
+    operator(members).run(faults.PURGE_SCRIPT.end)
     moves.purge(members)
     procedures.reboot(members)
 
@@ -111,7 +112,7 @@ def write_without_the_converter(members: Members, blocks: Move, unit: str) -> No
 
 @pytest.mark.extended
 def test_a_stop_by_hand_and_a_cancelled_move_lead_back(stage: Stage) -> None:
-    first, converter, last = members = debian_etcd(stage, 3)
+    first, converter, last = members = procedures.unpackaged_etcd(stage, 3)
     hands = operator(members)
     write_without_the_converter(members, TO_OWN_UNITS, "etcd")
     # The cancellation must not put an older copy of the store back.
@@ -174,7 +175,7 @@ def test_three_members_keep_their_certificates_users_and_leases(stage: Stage) ->
 
 @pytest.mark.extended
 def test_the_rehearsal_stops_on_a_host_that_lacks_something(stage: Stage) -> None:
-    [member] = members = debian_etcd(stage)
+    [member] = members = procedures.unpackaged_etcd(stage)
 
     def check(blocks: Move, *lacking: faults.Fault) -> None:
         for fault in lacking:

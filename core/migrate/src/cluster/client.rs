@@ -5,7 +5,7 @@ use std::fs::File;
 use std::path::Path;
 
 use metastore_core::disk::volume::check_space;
-use metastore_core::source::{Access, SourceClient, SourceError};
+use metastore_core::source::{Access, Described, SourceClient, SourceError};
 use metastore_messages::etcdserverpb as pb;
 use metastore_messages::words;
 use metastore_settings::{ListenHost, ListenUrl, Login, Password, PortTlsSettings, TlsFile};
@@ -14,7 +14,7 @@ use tokio::runtime::Runtime;
 use super::runtime::runtime;
 use crate::failure::{OnPath, Result, fail};
 use crate::host::Service;
-use crate::rules::{Member, Refusal, View};
+use crate::rules::{KvHash, Member, Refusal, Server, View};
 
 const CREDENTIALS_HINT: &str = "If this member requires other credentials, export \
     ETCDCTL_ENDPOINTS, ETCDCTL_CACERT, ETCDCTL_CERT, ETCDCTL_KEY, ETCDCTL_USER and \
@@ -119,10 +119,57 @@ impl Client {
 
     /// Makes a linearizable read, and then returns the member list, which is therefore up to date.
     pub(crate) fn linearizable_members(&self) -> Result<View> {
+        self.revision()?;
+        self.members()
+    }
+
+    /// The newest revision, from a linearizable read.
+    pub(crate) fn revision(&self) -> Result<i64> {
         // Try three times: stopping a leader causes an election, during which a read may fail.
         let read = || self.runtime.block_on(self.client.revision());
-        read().or_else(|_error| read()).or_else(|_error| read())?;
-        self.members()
+        Ok(read().or_else(|_error| read()).or_else(|_error| read())?)
+    }
+
+    /// Makes all further reads serializable, so that they require no quorum.
+    pub(crate) fn without_quorum(mut self) -> Self {
+        self.client.is_fenced = true;
+        self
+    }
+
+    /// Whether a connection begins with a login, which requires a quorum.
+    pub(crate) fn logs_in() -> bool {
+        etcdctl_variable("ETCDCTL_USER").is_some()
+    }
+
+    pub(crate) fn cluster_id(&self) -> u64 {
+        self.client.cluster_id
+    }
+
+    /// The program that responds.
+    pub(crate) fn server(&self) -> Result<Server> {
+        Ok(match self.runtime.block_on(self.client.describe())? {
+            Described::Etcd => Server::Etcd,
+            Described::Metastore(_description) => Server::Metastore,
+        })
+    }
+
+    /// Whether this is a metastore whose hash may include a row that its snapshots lack. It has
+    /// inherited that row by following an etcd that was restored with `--bump-revision`.
+    pub(crate) fn may_hash_a_bump(&self) -> Result<bool> {
+        Ok(match self.runtime.block_on(self.client.describe())? {
+            Described::Etcd => false,
+            Described::Metastore(store) => store.source_bump > 0 || store.standby_of != 0,
+        })
+    }
+
+    /// Returns `None` if the revision is compacted.
+    pub(crate) fn hash_at(&self, revision: i64) -> Result<Option<KvHash>> {
+        let found = self.runtime.block_on(self.client.hash_at(revision))?;
+        Ok(found.map(|it| KvHash { hash: it.hash, compacted: it.compacted }))
+    }
+
+    pub(crate) fn has_keys_at(&self, revision: i64) -> Result<bool> {
+        Ok(self.runtime.block_on(self.client.has_keys_at(revision))?)
     }
 
     /// The texts of the alarms.

@@ -7,5 +7,6 @@ mod runtime;
 
 pub(crate) use client::Client;
 pub(crate) use probe::{
-    etcd_cluster_ids, look_at_client_ports, look_at_members, look_at_port, look_at_self,
+    etcd_cluster_ids, has_http_proxy, look_at_client_ports, look_at_members, look_at_port,
+    look_at_self,
 };

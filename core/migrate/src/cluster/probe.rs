@@ -23,6 +23,8 @@ const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(10);
 const HEAD_BYTES_MAX: usize = 16 << 10;
 /// An HTTP/2 server begins with a frame of this type. metastore's peer port speaks only HTTP/2.
 const SETTINGS_FRAME: u8 = 4;
+/// The end of the response of Go's HTTP server, which etcd uses, to a request that is not HTTP.
+const GO_REFUSAL: &str = "\r\nconnection: close\r\n\r\n400 bad request";
 
 enum Response {
     Refused,
@@ -173,18 +175,76 @@ fn probe(url: &str, services: &[&Service], owner: Owner) -> Result<Response, Str
     outcome.map_err(|cause| format!("{url}: {cause}"))
 }
 
-/// Makes one attempt to identify the server, with the peer certificates of `service`.
+/// Makes one attempt to identify the server, with the peer certificates of `service`. It sends an
+/// HTTP/1.1 request, and recognises the server by the beginning of its response.
 fn connect_and_identify(
     url: &Url,
     addresses: &[SocketAddr],
     service: Option<&Service>,
 ) -> Result<Response, String> {
     let Some(stream) = connect(addresses)? else { return Ok(Response::Refused) };
+    let is_enough = |head: &[u8]| recognised(head).is_some();
+    let head = exchange(stream, url, service, &members_request(url), is_enough)?;
+    recognised(&head).ok_or_else(|| "it responds neither like etcd nor like metastore".to_owned())
+}
+
+fn members_request(url: &Url) -> String {
+    format!("GET /members HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", url.authority())
+}
+
+/// Whether a proxy that parses HTTP stands between this host and the etcd at the peer URL `url`.
+/// Such a proxy either answers a malformed request itself, or signs the response to a valid one.
+/// The answer is no if the URL cannot be reached.
+pub(crate) fn has_http_proxy(url: &str, etcd: &Service) -> bool {
+    let Ok((url, addresses)) = resolve(url) else { return false };
+    let ask = |request: &str| {
+        let stream = connect(&addresses).ok()??;
+        let is_enough = |head: &[u8]| lowercase(head).contains(GO_REFUSAL);
+        Some(lowercase(&exchange(stream, &url, Some(etcd), request, is_enough).ok()?))
+    };
+    let is_signed = |text: String| text.contains("\r\nserver:") || text.contains("\r\nvia:");
+    let is_foreign = |text: String| text.starts_with("http/") && !text.contains(GO_REFUSAL);
+    ask(&members_request(&url)).is_some_and(is_signed) || ask("?\r\n\r\n").is_some_and(is_foreign)
+}
+
+fn lowercase(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).to_ascii_lowercase()
+}
+
+/// Sends `request`, and reads until the response `is_enough`, is too long, or ends.
+fn exchange(
+    stream: TcpStream,
+    url: &Url,
+    service: Option<&Service>,
+    request: &str,
+    is_enough: impl Fn(&[u8]) -> bool,
+) -> Result<Vec<u8>, String> {
     let tls = if url.scheme() == "https" { Some(peer_tls(service)?) } else { None };
-    let runtime = runtime().map_err(|refusal| refusal.reason)?;
-    runtime.block_on(async {
-        let identified = tokio::time::timeout(IDENTIFY_TIMEOUT, identify(stream, url, tls));
-        identified.await.unwrap_or_else(|_late| Err("timeout".to_owned()))
+    let failed = |error: std::io::Error| reason(&error);
+    let talk = async {
+        let address = stream.peer_addr().map_err(failed)?;
+        stream.set_nonblocking(true).map_err(failed)?;
+        let socket = Socket::new(tokio::net::TcpStream::from_std(stream).map_err(failed)?, address);
+        let mut connection = match tls {
+            Some(tls) => tls.connect(url.host_str().unwrap_or_default(), socket).await?,
+            None => Connection::plain(socket),
+        };
+        connection.write_all(request.as_bytes()).await.map_err(failed)?;
+        connection.flush().await.map_err(failed)?;
+        let mut head = Vec::new();
+        while head.len() < HEAD_BYTES_MAX && !is_enough(&head) {
+            match connection.read_buf(&mut head).await {
+                Err(error) if head.is_empty() => return Err(failed(error)),
+                // A server may reset the connection after its response.
+                Ok(0) | Err(_) => break,
+                Ok(_bytes) => {}
+            }
+        }
+        Ok(head)
+    };
+    runtime().map_err(|refusal| refusal.reason)?.block_on(async {
+        let ended = tokio::time::timeout(IDENTIFY_TIMEOUT, talk).await;
+        ended.unwrap_or_else(|_late| Err("timeout".to_owned()))
     })
 }
 
@@ -204,32 +264,6 @@ fn peer_tls(service: Option<&Service>) -> Result<Outgoing, String> {
     Outgoing::load(&files, &service.settings.tls).map_err(|error| error.to_string())
 }
 
-/// Sends an HTTP/1.1 request, and recognises the server by the beginning of its response.
-async fn identify(stream: TcpStream, url: &Url, tls: Option<Outgoing>) -> Result<Response, String> {
-    let failed = |error: std::io::Error| reason(&error);
-    let address = stream.peer_addr().map_err(failed)?;
-    stream.set_nonblocking(true).map_err(failed)?;
-    let socket = Socket::new(tokio::net::TcpStream::from_std(stream).map_err(failed)?, address);
-    let mut connection = match tls {
-        Some(tls) => tls.connect(url.host_str().unwrap_or_default(), socket).await?,
-        None => Connection::plain(socket),
-    };
-    let request = format!("GET /members HTTP/1.1\r\nHost: {}\r\n\r\n", url.authority());
-    connection.write_all(request.as_bytes()).await.map_err(failed)?;
-    connection.flush().await.map_err(failed)?;
-    let mut head = Vec::new();
-    while head.len() < HEAD_BYTES_MAX {
-        let read_bytes = connection.read_buf(&mut head).await.map_err(failed)?;
-        if read_bytes == 0 {
-            break;
-        }
-        if let Some(response) = recognised(&head) {
-            return Ok(response);
-        }
-    }
-    Err("it responds neither like etcd nor like metastore".to_owned())
-}
-
 /// metastore responds with an HTTP/2 SETTINGS frame, and etcd with a header that contains its
 /// cluster id. Returns `None` if `head` contains neither so far.
 fn recognised(head: &[u8]) -> Option<Response> {
@@ -237,7 +271,7 @@ fn recognised(head: &[u8]) -> Option<Response> {
     if let [0, _, _, SETTINGS_FRAME, _, 0, 0, 0, 0, ..] = head {
         return Some(Response::Metastore);
     }
-    let text = String::from_utf8_lossy(head).to_ascii_lowercase();
+    let text = lowercase(head);
     let (_before, value) = text.split_once("\r\nx-etcd-cluster-id:")?;
     let (id, _rest) = value.split_once("\r\n")?;
     Some(Response::Etcd { cluster_id: u64::from_str_radix(id.trim(), 16).ok()? })

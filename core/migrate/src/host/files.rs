@@ -238,7 +238,26 @@ pub(crate) fn checksum(path: &Path) -> Result<String> {
         let length = part.len();
         file.consume(length);
     }
-    Ok(hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(in_hexadecimal(hash))
+}
+
+/// A digest of the sizes and the times of modification of all files at or below `paths`. A rename
+/// does not change it.
+pub(crate) fn stamp(paths: &[PathBuf]) -> Result<String> {
+    let mut found = BTreeSet::new();
+    for path in paths {
+        let files = tree(path)?.into_iter().filter(Metadata::is_file);
+        found.extend(files.map(|file| (file.len(), file.mtime(), file.mtime_nsec())));
+    }
+    let mut hash = Sha256::new();
+    for (bytes, seconds, nanoseconds) in found {
+        hash.update(format!("{bytes} {seconds} {nanoseconds}\n"));
+    }
+    Ok(in_hexadecimal(hash))
+}
+
+fn in_hexadecimal(hash: Sha256) -> String {
+    hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

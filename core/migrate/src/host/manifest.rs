@@ -34,15 +34,38 @@ struct Pod {
 #[derive(Deserialize)]
 struct Spec {
     containers: Vec<Container>,
+    #[serde(default)]
+    volumes: Vec<Volume>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Volume {
+    name: String,
+    host_path: Option<HostPath>,
+}
+
+#[derive(Debug, Deserialize)]
+struct HostPath {
+    path: PathBuf,
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+#[serde(default, rename_all = "camelCase")]
+struct Mount {
+    name: String,
+    mount_path: PathBuf,
+    sub_path: PathBuf,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
 pub(crate) struct Container {
     pub image: String,
     command: Vec<String>,
     args: Vec<String>,
     pub env: Vec<Variable>,
+    volume_mounts: Vec<Mount>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -57,6 +80,7 @@ pub(crate) struct Manifest {
     pub path: PathBuf,
     pub text: String,
     pub container: Container,
+    volumes: Vec<Volume>,
 }
 
 impl Manifest {
@@ -68,12 +92,23 @@ impl Manifest {
         Self::parse(path, fs::read_to_string(path).on("read", path)?)
     }
 
-    fn parse(path: &Path, text: String) -> Result<Self> {
+    pub(crate) fn parse(path: &Path, text: String) -> Result<Self> {
         let pod: Pod = serde_saphyr::from_str(&text).on("read", path)?;
         let Ok([container]) = <[Container; 1]>::try_from(pod.spec.containers) else {
             fail!("{} must have exactly one container", path.display());
         };
-        Ok(Self { path: path.to_owned(), text, container })
+        Ok(Self { path: path.to_owned(), text, container, volumes: pod.spec.volumes })
+    }
+
+    /// Where `path`, a path in the container, is on the host. It is `None` unless a volume of the
+    /// kind `hostPath` contains it.
+    pub(crate) fn host_path(&self, path: &Path) -> Option<PathBuf> {
+        let mounts = self.container.volume_mounts.iter();
+        let containing = mounts.filter(|mount| path.starts_with(&mount.mount_path));
+        let mount = containing.max_by_key(|mount| mount.mount_path.components().count())?;
+        let volume = self.volumes.iter().find(|volume| volume.name == mount.name)?;
+        let rest = path.strip_prefix(&mount.mount_path).ok()?;
+        Some(volume.host_path.as_ref()?.path.join(&mount.sub_path).join(rest))
     }
 
     /// The command line without the program.
@@ -119,6 +154,20 @@ impl Manifest {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_path_is_on_the_volume_of_its_innermost_mount() {
+        let text = "spec:\n  containers:\n  - volumeMounts:\n    - {name: a, mountPath: /var}\n    \
+                    - {name: b, mountPath: /var/etcd, subPath: c}\n    - {name: d, mountPath: /tmp}\n  \
+                    volumes:\n  - {name: a, hostPath: {path: /a}}\n  - {name: b, hostPath: {path: /b}}\n  \
+                    - {name: d, emptyDir: {}}\n";
+        let manifest = Manifest::parse(Path::new("etcd.yaml"), text.to_owned()).unwrap();
+        for (path, expected) in
+            [("/var/x", Some("/a/x")), ("/var/etcd", Some("/b/c")), ("/tmp", None), ("/srv", None)]
+        {
+            assert_eq!(manifest.host_path(Path::new(path)), expected.map(PathBuf::from), "{path}");
+        }
+    }
 
     #[test]
     fn an_edit_changes_only_the_image_and_the_flag() {

@@ -8,9 +8,8 @@ use rustix::fs::{FlockOperation, flock};
 
 use super::files;
 use crate::failure::{OnPath, Result, fail};
-use crate::rules::Record;
+use crate::rules::{RECORD_FILE, Record};
 
-const RECORD_FILE: &str = "/var/lib/metastore-migrate.json";
 const LOCK_FILE: &str = "/run/metastore-migrate.lock";
 
 pub(crate) fn load() -> Result<Option<Record>> {

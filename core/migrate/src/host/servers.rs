@@ -5,14 +5,15 @@
 //! for etcd.
 
 use std::cell::OnceCell;
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use super::files::{self, OLD_MEMBER, has_database, has_store};
+use super::files::{OLD_MEMBER, has_database, has_store};
 use super::manifest::{self, Manifest};
 use super::pods;
 use super::service::Service;
-use super::systemd::{self, CORE, DROP_IN, ETCD, RETIRED, SIDECAR, Unit, systemctl};
+use super::systemd::{self, CORE, DROP_IN, ETCD, SIDECAR, Unit, systemctl};
 use crate::failure::{Result, fail};
 use crate::rules::{Local, Record, Route, Server};
 
@@ -101,31 +102,34 @@ impl Host {
     /// data.
     pub(crate) fn state_of(&self, server: Server) -> Result<Local> {
         let has_data = self.has_data(server);
-        // This drop-in prevents `etcd.service` from starting.
-        let is_retired = Path::new(RETIRED).exists();
         // Without metastore's own units, both servers share a unit or Pod, and one occupies it.
         if self.route != Route::OwnUnits && self.occupant()? != server {
             return Ok(Local { runs: false, may_start: false, has_data });
         }
+        let (runs, may_start) = match self.unit_of(server) {
+            Some(unit) => (systemd::is_running(unit)?, !systemd::is_blocked(unit)),
+            None => {
+                (pods::is_running(manifest::ETCD)?, manifest::active_path(manifest::ETCD).exists())
+            }
+        };
+        Ok(Local { runs, may_start, has_data })
+    }
+
+    /// The units in which the servers run.
+    pub(crate) fn units(&self) -> BTreeSet<&'static str> {
+        [Server::Etcd, Server::Metastore].into_iter().filter_map(|it| self.unit_of(it)).collect()
+    }
+
+    /// The unit in which a server runs, or `None` for a static Pod.
+    fn unit_of(&self, server: Server) -> Option<&'static str> {
         match (self.route, server) {
-            (Route::OwnUnits, Server::Metastore) => {
-                let runs = systemd::is_running(CORE)?;
-                let may_start = systemd::is_enabled(CORE)?;
-                Ok(Local { runs, may_start, has_data })
-            }
-            (Route::OwnUnits, Server::Etcd) | (Route::EtcdUnit, _) => {
-                let runs = systemd::is_running(ETCD)?;
-                Ok(Local { runs, may_start: !is_retired, has_data })
-            }
-            (Route::Kubeadm, _) => {
-                let runs = pods::is_running(manifest::ETCD)?;
-                let may_start = manifest::active_path(manifest::ETCD).exists();
-                Ok(Local { runs, may_start, has_data })
-            }
+            (Route::OwnUnits, Server::Metastore) => Some(CORE),
+            (Route::OwnUnits, Server::Etcd) | (Route::EtcdUnit, _) => Some(ETCD),
+            (Route::Kubeadm, _) => None,
         }
     }
 
-    fn has_data(&self, server: Server) -> bool {
+    pub(crate) fn has_data(&self, server: Server) -> bool {
         let Ok(service) = self.service(server) else { return false };
         match server {
             Server::Metastore => has_store(&service.data),
@@ -158,27 +162,19 @@ impl Host {
         Ok(if is_core { Server::Metastore } else { Server::Etcd })
     }
 
-    /// Stops a server, and prevents it from starting again.
+    /// Stops a server. Nothing starts it again, except for [`Self::start`].
     pub(crate) fn stop(&self, server: Server) -> Result<()> {
-        match (self.route, server) {
-            (Route::OwnUnits, Server::Metastore) => {
-                for unit in [SIDECAR, CORE] {
-                    if systemd::is_loaded(unit)? {
-                        systemctl(&["disable", "--now", unit])?;
-                    }
-                }
-                Ok(())
-            }
-            (Route::OwnUnits, Server::Etcd) => {
-                systemd::retire_etcd()?;
-                systemctl(&["disable", "--now", ETCD])
-            }
-            (Route::EtcdUnit, _) => {
-                systemd::retire_etcd()?;
-                systemctl(&["stop", ETCD])
-            }
-            (Route::Kubeadm, _) => pods::stop(manifest::ETCD),
+        let Some(unit) = self.unit_of(server) else { return pods::stop(manifest::ETCD) };
+        systemd::block(unit)?;
+        if self.route == Route::EtcdUnit {
+            return systemctl(&["stop", unit]);
         }
+        for unit in (unit == CORE).then_some(SIDECAR).into_iter().chain([unit]) {
+            if systemd::is_loaded(unit)? {
+                systemctl(&["disable", "--now", unit])?;
+            }
+        }
+        Ok(())
     }
 
     /// Stops metastore without writing any file. On a kubeadm node that is impossible, so it does
@@ -194,30 +190,22 @@ impl Host {
 
     /// Starts a server. It does not wait for readiness, which requires the other members.
     pub(crate) fn start(&self, server: Server) -> Result<()> {
+        let Some(unit) = self.unit_of(server) else { return pods::start(manifest::ETCD) };
+        // The drop-ins of the operator may name another program than the switch has.
+        Unit::read(unit)?.require(server)?;
+        systemd::release(unit)?;
         match (self.route, server) {
             (Route::OwnUnits, Server::Metastore) => {
                 systemctl(&["enable", "--now", "--no-block", CORE, SIDECAR])
             }
-            (Route::Kubeadm, _) => pods::start(manifest::ETCD),
-            (Route::OwnUnits, Server::Etcd) | (Route::EtcdUnit, _) => {
-                // This undoes `retire_etcd`, whose drop-in prevents the unit from starting.
-                files::remove(Path::new(RETIRED))?;
-                systemctl(&["daemon-reload"])?;
-                if self.route == Route::OwnUnits {
-                    systemctl(&["enable", ETCD])?;
-                }
-                systemctl(&["start", "--no-block", ETCD])
-            }
+            (Route::OwnUnits, Server::Etcd) => systemctl(&["enable", "--now", "--no-block", ETCD]),
+            _ => systemctl(&["start", "--no-block", ETCD]),
         }
     }
 
     /// Fails if the server's unit has exited since it was started. A static Pod is not checked.
     pub(crate) fn require_running(&self, server: Server) -> Result<()> {
-        let unit = match (self.route, server) {
-            (Route::Kubeadm, _) => return Ok(()),
-            (Route::OwnUnits, Server::Metastore) => CORE,
-            _ => ETCD,
-        };
+        let Some(unit) = self.unit_of(server) else { return Ok(()) };
         if !systemd::is_running(unit)? {
             fail!(
                 "{server} has exited with status {}; read `journalctl --unit {unit}`, correct the \

@@ -13,6 +13,7 @@ use super::manifest::Manifest;
 use super::programs::{self, output, output_of};
 use super::systemd::{Sandbox, Unit};
 use crate::failure::{OnPath, Result, fail};
+use crate::rules::Server;
 
 const DATA_DIR: &str = "METASTORE_DATA_DIR";
 
@@ -80,8 +81,12 @@ pub(crate) struct Service {
 
 impl Service {
     pub(crate) fn of_unit(name: &'static str) -> Result<Self> {
-        let unit = Unit::read(name)?;
-        if !unit.program.ends_with("etcd") && !unit.program.ends_with("metastore-core") {
+        Self::of(Unit::read(name)?)
+    }
+
+    pub(crate) fn of(unit: Unit) -> Result<Self> {
+        let name = unit.name;
+        if unit.server().is_none() {
             let program = unit.program.display();
             fail!(
                 "{name} runs {program}, whose settings are unknown; make its ExecStart= name etcd"
@@ -127,6 +132,11 @@ impl Service {
         Ok(Self { label, unit, settings, errors, warnings, data, invocation })
     }
 
+    /// Whether the service has a value for the variable `name`.
+    pub(crate) fn has_variable(&self, name: &str) -> bool {
+        self.invocation.variables.iter().any(|(given, value)| given == name && !value.is_empty())
+    }
+
     /// Resolves a path from the settings against the service's working directory.
     pub(crate) fn absolute(&self, path: impl AsRef<Path>) -> PathBuf {
         self.invocation.directory.join(path)
@@ -151,9 +161,26 @@ impl Service {
         (!is_usual).then_some(path)
     }
 
+    /// Fails unless this etcd, which will take the place of `core`, has the same name and
+    /// directories. A move out restores the data with core's settings.
+    pub(crate) fn require_place_of(&self, core: &Self, remedy: &str) -> Result<()> {
+        let place = |service: &Self| {
+            let log = service.wal_dir().map(|path| format!(" with --wal-dir {}", path.display()));
+            let name = &service.settings.member.name;
+            format!("the member {name} in {}{}", service.data.display(), log.unwrap_or_default())
+        };
+        if place(self) != place(core) {
+            fail!("{} runs {}, but core runs {}; {remedy}", self.label, place(self), place(core));
+        }
+        Ok(())
+    }
+
     /// Builds a command that runs core with this service's user, variables and sandbox.
     pub(crate) fn core(&self) -> Result<Command> {
-        let core = programs::find("metastore-core")?;
+        let core = match &self.unit {
+            Some(unit) if unit.server() == Some(Server::Metastore) => unit.program.clone(),
+            _ => programs::find("metastore-core")?,
+        };
         if let Some(unit) = &self.unit {
             return unit.command(&core, Sandbox::OfUnit);
         }

@@ -1,42 +1,23 @@
 //! Reads and controls systemd's units, and runs a program the way a unit would.
 
+use std::fs;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use metastore_settings::BLOCKING_DROP_IN;
 pub(crate) use metastore_settings::ETCD_DROP_IN as DROP_IN;
 
-use super::files;
 use super::programs::{self, output_of};
-use crate::failure::{Result, fail};
+use super::{files, unit_files};
+use crate::failure::{OnPath, Result, fail};
+use crate::rules::Server;
 
 pub(crate) const ETCD: &str = "etcd.service";
 pub(crate) const CORE: &str = "metastore-core.service";
 pub(crate) const SIDECAR: &str = "metastore-sidecar.service";
-/// The drop-in that prevents etcd's unit from starting; see [`retire_etcd`].
-pub(crate) const RETIRED: &str = "/etc/systemd/system/etcd.service.d/retired.conf";
-
-/// The name prefixes of the directives that restrict a unit's process. `LockPersonality` and
-/// `RestrictSUIDSGID` are left out: RHEL 8's `systemd-run` refuses them, and no check needs them.
-const SANDBOX_PREFIXES: [&str; 18] = [
-    "AmbientCapabilities",
-    "Bind",
-    "CapabilityBoundingSet",
-    "Group",
-    "Inaccessible",
-    "Limit",
-    "LogsDirectory",
-    "MemoryDenyWriteExecute",
-    "NoNewPrivileges",
-    "Private",
-    "Protect",
-    "Read",
-    "RestrictAddressFamilies",
-    "StateDirectory",
-    "SupplementaryGroups",
-    "SystemCall",
-    "TemporaryFileSystem",
-    "UMask",
-];
+/// systemd loads a new unit from this directory on demand, and a reboot empties it.
+const RUNTIME_UNITS: &str = "/run/systemd/system";
 
 pub(crate) fn systemctl(arguments: &[&str]) -> Result<()> {
     output_of("systemctl", arguments).map(drop)
@@ -45,6 +26,17 @@ pub(crate) fn systemctl(arguments: &[&str]) -> Result<()> {
 pub(crate) fn property(unit: &str, name: &str) -> Result<String> {
     let value = output_of("systemctl", &["show", "--value", "--property", name, unit])?;
     Ok(value.trim_end().to_owned())
+}
+
+/// The strings in a property of a unit's `interface`. It is read over D-Bus, because
+/// `systemctl show` does not delimit and quote them in a way that can be reversed.
+fn strings(unit: &str, interface: &str, name: &str) -> Result<Vec<String>> {
+    // In an object path, these characters are written as `_` and their hexadecimal code.
+    let escaped = unit.replace('-', "_2d").replace('.', "_2e");
+    let object = format!("/org/freedesktop/systemd1/unit/{escaped}");
+    let bus = "org.freedesktop.systemd1";
+    let query = ["get-property", bus, &object, &format!("{bus}.{interface}"), name];
+    Ok(unit_files::quoted_words(&output_of("busctl", &query)?))
 }
 
 pub(crate) fn is_loaded(unit: &str) -> Result<bool> {
@@ -62,16 +54,97 @@ pub(crate) fn is_enabled(unit: &str) -> Result<bool> {
     Ok(property(unit, "UnitFileState")?.starts_with("enabled"))
 }
 
-/// Prevents `etcd.service` from starting, with a drop-in whose condition always fails. Disabling
-/// the unit is not enough, because it would still start as a dependency, or when its package is
-/// reinstalled. Masking it would make its settings unreadable.
-pub(crate) fn retire_etcd() -> Result<()> {
+/// The drop-in that prevents `unit` from starting; see [`block`].
+pub(crate) fn blocking_drop_in(unit: &str) -> PathBuf {
+    Path::new("/etc/systemd/system").join(format!("{unit}.d")).join(BLOCKING_DROP_IN)
+}
+
+/// Whether systemd has loaded the condition of [`block`].
+fn has_blocking_condition(unit: &str) -> Result<bool> {
+    let path = blocking_drop_in(unit);
+    Ok(strings(unit, "Unit", "Conditions")?.iter().any(|word| Path::new(word) == path))
+}
+
+/// Whether [`block`] is in effect. If systemd cannot be asked, the answer is no.
+pub(crate) fn is_blocked(unit: &str) -> bool {
+    // A unit that is not installed gets the drop-in when it is.
+    let is_effective = || is_loaded(unit) == Ok(false) || has_blocking_condition(unit) == Ok(true);
+    blocking_drop_in(unit).exists() && is_effective()
+}
+
+/// Prevents a unit from starting, with a drop-in whose condition always fails. Disabling the unit
+/// is not enough, because it would still start as a dependency, or when its package is reinstalled.
+/// Masking it would make its settings unreadable.
+pub(crate) fn block(unit: &str) -> Result<()> {
+    let path = blocking_drop_in(unit);
     let text = format!(
-        "# Written by metastore-migrate. etcd.service does not start while this file exists.\n\
-         [Unit]\nConditionPathExists=!{RETIRED}\n"
+        "# Written by metastore-migrate. {unit} does not start while this file exists.\n\
+         [Unit]\nConditionPathExists=!{}\n",
+        path.display()
     );
-    files::write(Path::new(RETIRED), &text, 0o644)?;
+    files::write(&path, &text, 0o644)?;
+    systemctl(&["daemon-reload"])?;
+    require_blockable(unit)
+}
+
+/// Reverts [`block`].
+pub(crate) fn release(unit: &str) -> Result<()> {
+    files::remove(&blocking_drop_in(unit))?;
     systemctl(&["daemon-reload"])
+}
+
+/// Completes a [`block`] or a [`release`] that was killed before its reload.
+pub(crate) fn reload_changed_block(unit: &str) -> Result<()> {
+    if is_loaded(unit)? && blocking_drop_in(unit).exists() != has_blocking_condition(unit)? {
+        systemctl(&["daemon-reload"])?;
+    }
+    Ok(())
+}
+
+/// Fails if another drop-in would cancel the effect of [`block`].
+pub(crate) fn require_blockable(unit: &str) -> Result<()> {
+    // An empty condition of any kind removes all earlier ones.
+    require_last_word(unit, &blocking_drop_in(unit), "the conditions", |name, value| {
+        name.starts_with("Condition") && value.is_empty()
+    })
+}
+
+/// Fails if another drop-in would replace the command in [`DROP_IN`].
+pub(crate) fn require_replaceable_command() -> Result<()> {
+    require_last_word(ETCD, Path::new(DROP_IN), "the command", |name, _value| name == "ExecStart")
+}
+
+/// Fails if a drop-in that systemd applies after `own` has a directive that `overrides` it.
+fn require_last_word(
+    unit: &str,
+    own: &Path,
+    what: &str,
+    overrides: impl Fn(&str, &str) -> bool,
+) -> Result<()> {
+    for path in drop_ins(unit)? {
+        let name = path.file_name().unwrap_or_default();
+        if Some(name) > own.file_name()
+            && directives_of(&path)?.iter().any(|(name, value)| overrides(name, value))
+        {
+            fail!(
+                "{} replaces {what} in {}, because drop-ins apply in the order of their names; \
+                 rename it to 10-{}, and run `systemctl daemon-reload`",
+                path.display(),
+                own.display(),
+                name.display()
+            );
+        }
+    }
+    Ok(())
+}
+
+/// The drop-ins of a unit, in the order in which they apply.
+fn drop_ins(unit: &str) -> Result<Vec<PathBuf>> {
+    Ok(strings(unit, "Unit", "DropInPaths")?.into_iter().map(PathBuf::from).collect())
+}
+
+fn directives_of(path: &Path) -> Result<Vec<(String, String)>> {
+    Ok(unit_files::directives(&String::from_utf8_lossy(&fs::read(path).on("read", path)?)))
 }
 
 /// Whether a program runs with the restrictions of a unit.
@@ -101,14 +174,13 @@ impl Unit {
             fail!("{name} has changed; run systemctl daemon-reload");
         }
 
-        // Read `ExecStart=` over D-Bus, because `systemctl show` does not delimit the arguments.
-        // In an object path, these characters are written as `_` and their hexadecimal code.
-        let escaped = name.replace('-', "_2d").replace('.', "_2e");
-        let object = format!("/org/freedesktop/systemd1/unit/{escaped}");
-        let bus = "org.freedesktop.systemd1";
-        let query = ["get-property", bus, &object, "org.freedesktop.systemd1.Service", "ExecStart"];
-        let mut words = quoted_words(&output_of("busctl", &query)?).into_iter();
+        Self::with_command_of(name, name)
+    }
+
+    /// The unit `name`, with the `ExecStart=` of the unit `other`.
+    fn with_command_of(name: &'static str, other: &str) -> Result<Self> {
         // The strings are the path of the program, `argv[0]`, and then the arguments.
+        let mut words = strings(other, "Service", "ExecStart")?.into_iter();
         let configured = words.next().unwrap_or_default();
         let Ok(program) = programs::find(&configured) else {
             fail!("{name} runs {configured}, which is missing; install it");
@@ -122,9 +194,50 @@ impl Unit {
         Ok(Self { name, program, arguments: words.skip(1).collect(), user })
     }
 
+    /// `etcd.service` as it will be once [`DROP_IN`] is removed.
+    pub(crate) fn etcd_without_drop_in() -> Result<Self> {
+        let mut paths = vec![PathBuf::from(property(ETCD, "FragmentPath")?)];
+        paths.extend(drop_ins(ETCD)?.into_iter().filter(|path| path != Path::new(DROP_IN)));
+        let mut line = String::new();
+        for path in paths {
+            let last =
+                directives_of(&path)?.into_iter().rfind(|(name, _value)| name == "ExecStart");
+            line = last.map_or(line, |(_name, value)| value);
+        }
+        // systemd itself parses the line, in a temporary unit that is never started.
+        let mut builder = tempfile::Builder::new();
+        builder.prefix("metastore-migrate-").suffix(".service");
+        let mut file = builder.tempfile_in(RUNTIME_UNITS).on("write to", RUNTIME_UNITS)?;
+        let text = format!("[Service]\nExecStart={}\n", unit_files::with_name(&line, ETCD));
+        file.write_all(text.as_bytes()).on("write to", RUNTIME_UNITS)?;
+        Self::with_command_of(ETCD, &file.path().file_name().unwrap_or_default().to_string_lossy())
+    }
+
+    /// The server that the unit runs, or `None` for another program.
+    pub(crate) fn server(&self) -> Option<Server> {
+        match self.program.file_name()?.to_str()? {
+            "etcd" => Some(Server::Etcd),
+            "metastore-core" => Some(Server::Metastore),
+            _ => None,
+        }
+    }
+
+    /// Fails unless the unit runs `server`.
+    pub(crate) fn require(&self, server: Server) -> Result<()> {
+        if self.server() != Some(server) {
+            let name = self.name;
+            fail!(
+                "{name} would run {} instead of {server}; correct the last ExecStart= that \
+                 `systemctl cat {name}` shows",
+                self.program.display()
+            );
+        }
+        Ok(())
+    }
+
     /// Builds a command that runs `program` with this unit's user, variables and working directory.
     pub(crate) fn command(&self, program: &Path, restrictions: Sandbox) -> Result<Command> {
-        let mut properties = vec![format!("Environment={}", property(self.name, "Environment")?)];
+        let mut properties = Vec::new();
         let directory = property(self.name, "WorkingDirectory")?;
         if !directory.is_empty() {
             // `systemctl show` marks an optional directory with `!`, but the directive uses `-`.
@@ -135,125 +248,27 @@ impl Unit {
             let optional = if rest.starts_with("yes") { "-" } else { "" };
             properties.push(format!("EnvironmentFile={optional}{file}"));
         }
+        for name in ["PassEnvironment", "UnsetEnvironment"] {
+            let words = strings(self.name, "Service", name)?;
+            properties.extend(words.iter().map(|it| format!("{name}={}", unit_files::quoted(it))));
+        }
         if restrictions == Sandbox::OfUnit {
             let known = output_of("systemctl", &["show", "--all", self.name])?;
-            properties
-                .extend(sandbox_directives(&output_of("systemctl", &["cat", self.name])?, &known));
+            let files = output_of("systemctl", &["cat", self.name])?;
+            properties.extend(unit_files::sandbox_directives(&files, &known));
         }
         let mut command = programs::command("systemd-run", &["--quiet", "--pipe", "--wait"])?;
         command.args(["--collect", "--uid", &self.user]);
         command.args(properties.iter().map(|property| format!("--property={property}")));
+        // Unlike the property `Environment=`, this option does not parse the value.
+        let variables = strings(self.name, "Service", "Environment")?;
+        command.args(variables.iter().map(|variable| format!("--setenv={variable}")));
         command.arg(program);
         Ok(command)
     }
 
     /// The text of a drop-in that makes this unit run the program `core` with the same arguments.
-    /// The exit codes 64 and 65 mean wrong settings and unusable data, which a restart cannot fix.
     pub(crate) fn drop_in(&self, core: &Path) -> String {
-        let words = [core.display().to_string()].into_iter().chain(self.arguments.iter().cloned());
-        let line = words.map(|word| unit_quoted(&word)).collect::<Vec<_>>().join(" ");
-        format!(
-            "[Service]\nExecStart=\nExecStart={line}\nRestartPreventExitStatus=64 65\n\
-             TimeoutStartSec=infinity\n"
-        )
-    }
-}
-
-/// Extracts the sandbox directives from `files`, the output of `systemctl cat`. It skips those that
-/// `systemd-run` cannot handle: values with `%` specifiers, and directives that are missing from
-/// `known`, the output of `systemctl show`. A unit ignores an unknown directive, but `systemd-run`
-/// fails.
-fn sandbox_directives(files: &str, known: &str) -> Vec<String> {
-    let is_known = |name: &str| {
-        // systemd accepts old names such as `ReadWriteDirectories`, but lists only
-        // `ReadWritePaths`.
-        let start = format!("{}=", name.replace("Directories", "Paths"));
-        known.lines().any(|line| line.starts_with(&start))
-    };
-    let joined = files.replace("\\\n", " ");
-    let mut directives = Vec::new();
-    for line in joined.lines() {
-        let Some((name, value)) = line.split_once('=') else { continue };
-        let name = name.trim();
-        // `BindsTo` begins with `Bind`, but is a dependency and not a restriction.
-        let restricts =
-            SANDBOX_PREFIXES.iter().any(|start| name.starts_with(start)) && name != "BindsTo";
-        if restricts && !value.contains('%') && is_known(name) {
-            directives.push(format!("{name}={}", value.trim()));
-        }
-    }
-    directives
-}
-
-/// The strings in the output of `busctl`, which quotes them as C does.
-fn quoted_words(text: &str) -> Vec<String> {
-    let mut words = Vec::new();
-    let mut bytes = text.bytes();
-    // `any` consumes the bytes up to and including the next opening quote.
-    while bytes.any(|byte| byte == b'"') {
-        let mut word = Vec::new();
-        while let Some(byte) = bytes.next().filter(|byte| *byte != b'"') {
-            word.push(if byte == b'\\' { unescaped(&mut bytes) } else { byte });
-        }
-        words.push(String::from_utf8_lossy(&word).into_owned());
-    }
-    words
-}
-
-/// Decodes the escape sequence that follows a backslash.
-fn unescaped(rest: &mut impl Iterator<Item = u8>) -> u8 {
-    match rest.next().unwrap_or(b'\\') {
-        b'n' => b'\n',
-        b'r' => b'\r',
-        b't' => b'\t',
-        // Three octal digits.
-        first @ b'0'..=b'3' => {
-            rest.take(2).fold(first - b'0', |octal, digit| (octal << 3) | (digit & 7))
-        }
-        other => other,
-    }
-}
-
-/// Quotes one argument for `ExecStart=`. `$` is not escaped, so systemd still expands variables.
-fn unit_quoted(word: &str) -> String {
-    let word = word.replace('%', "%%");
-    let is_special = |letter: char| letter.is_whitespace() || "\"'\\;".contains(letter);
-    if word.is_empty() || word.contains(is_special) {
-        format!("\"{}\"", word.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"))
-    } else {
-        word
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn arguments_keep_their_spaces_quotes_and_variables() {
-        let printed =
-            r#"a(sasbttttuii) 1 "/bin/etcd" 5 "etcd" "$ARGS" "" "{\"a\": 1}" "\303\244%" false 0"#;
-        let words = quoted_words(printed);
-        assert_eq!(words, ["/bin/etcd", "etcd", "$ARGS", "", "{\"a\": 1}", "ä%"]);
-        let unit = Unit {
-            name: ETCD,
-            program: PathBuf::new(),
-            arguments: words[2..].to_vec(),
-            user: String::new(),
-        };
-        let line = r#"ExecStart=/bin/core $ARGS "" "{\"a\": 1}" ä%%"#;
-        assert!(unit.drop_in(Path::new("/bin/core")).lines().any(|found| found == line));
-    }
-
-    #[test]
-    fn the_sandbox_has_nothing_that_affects_the_running_unit() {
-        let files = "[Unit]\nBindsTo=a\n[Service]\nRuntimeDirectory=etcd\nExecStopPost=/bin/rm\n\
-                     # PrivateTmp=no\nProtectHome = yes\nReadWritePaths=/a \\\n/b\nStateDirectory=%p\n\
-                     PrivateNovelty=yes\nReadWriteDirectories=/c\n";
-        let known = "BindsTo=\nProtectHome=\nReadWritePaths=\nRuntimeDirectory=\nStateDirectory=";
-        assert_eq!(
-            sandbox_directives(files, known),
-            ["ProtectHome=yes", "ReadWritePaths=/a  /b", "ReadWriteDirectories=/c"]
-        );
+        unit_files::drop_in(core, &self.arguments)
     }
 }

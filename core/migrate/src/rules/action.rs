@@ -18,8 +18,16 @@ pub(crate) enum Action {
     Rehearse(Direction),
     /// Fails unless the server really uses the data directory that its settings name.
     CheckDirectory(Server),
-    /// Stops the server, and prevents it from starting again.
+    /// Notes the revision and the hash of the running source, which the target must have later.
+    NoteContents,
+    /// The same for a member that has lost its quorum. If it cannot be read, nothing changes.
+    NoteLocalContents,
+    /// Stops the server. Nothing starts it again, except for `Start`.
     Stop(Server),
+    /// Notes the state of the stopped source's files, to detect whether it runs again.
+    NoteStoppedData,
+    /// Fails if the target's data directory contains another store than the one that was moved.
+    CheckMovedData,
     Start(Server),
     /// Converts etcd's data to metastore's, or exports metastore's data as a snapshot.
     Convert(Direction),
@@ -34,6 +42,8 @@ pub(crate) enum Action {
     UndoSwitchOut,
     /// Sets metastore's data aside, and puts etcd's data and configuration back.
     UndoSwitchIn,
+    /// Waits until every member votes, and fails unless the target serves the data that was moved.
+    Verify,
     StopApiServer,
     StartApiServer,
 }

@@ -46,14 +46,13 @@ impl Cancellable {
 /// A move out restores etcd from an export of metastore's data. A host refuses if its etcd has
 /// *served*: it has stored an entry since that restore, which shows that it has had a quorum. A
 /// write that etcd has acknowledged is stored on a quorum of hosts, which all refuse. metastore
-/// therefore cannot regain a quorum without that write.
+/// therefore cannot regain a quorum without that write, unless the operator discards it.
 pub(super) fn cancel(facts: &Facts) -> Decision {
     let not_moving_out = || Refusal::new("this host has not begun to move out");
     let record = facts.record.as_ref().ok_or_else(not_moving_out)?;
     let state = Cancellable::of(record, facts).ok_or_else(not_moving_out)?;
     if facts.has_etcd_served {
-        return Err(Refusal::new("etcd has already had a quorum, and may have new writes")
-            .then(Step::Start(Direction::Out), Hosts::This));
+        require_discardable_etcd(facts)?;
     }
     // metastore must not start if another host has undone the move in, because the etcd there may
     // have accepted writes.
@@ -69,16 +68,39 @@ pub(super) fn cancel(facts: &Facts) -> Decision {
         // The stage stays the same. Recording it again clears the mark of an earlier `undo stop`.
         Cancellable::MovedIn => vec![Action::Record(Stage::Started), start],
         Cancellable::BeforeStop => vec![Action::Record(Stage::Idle), start],
-        Cancellable::AfterStop => actions_to_cancel_after_stop(record.stage),
+        Cancellable::AfterStop => actions_to_cancel_after_stop(record.stage, facts),
     })
 }
 
+/// Refuses to abandon an etcd that has served, unless the operator discards its writes, and it
+/// cannot keep a quorum through members that were added since.
+fn require_discardable_etcd(facts: &Facts) -> Result<(), Refusal> {
+    if !facts.discards_writes {
+        return Err(Refusal::new("etcd has already had a quorum, and may have new writes")
+            .then(Step::Start(Direction::Out), Hosts::This));
+    }
+    let added = running(&facts.added, Server::Etcd).join(", ");
+    if !added.is_empty() {
+        return Err(Refusal::new(format!(
+            "etcd has gained members since the move; stop {added}, and keep them stopped"
+        )));
+    }
+    require_known(&facts.added)
+}
+
 /// Reverts what a move out has done up to `stage`, and starts metastore.
-fn actions_to_cancel_after_stop(stage: Stage) -> Vec<Action> {
+fn actions_to_cancel_after_stop(stage: Stage, facts: &Facts) -> Vec<Action> {
     let mut actions = Vec::new();
+    if facts.route == Route::Kubeadm && facts.has_etcd_served {
+        // An API server's caches would be ahead of metastore's older data.
+        actions.push(Action::StopApiServer);
+    }
     if stage >= Stage::Switching {
-        // etcd is checked again after its stop, because it may have had a quorum until then.
-        actions.extend([Action::Stop(Server::Etcd), Action::RequireUnusedEtcd]);
+        actions.push(Action::Stop(Server::Etcd));
+        if !facts.discards_writes {
+            // etcd is checked again after its stop, because it may have had a quorum until then.
+            actions.push(Action::RequireUnusedEtcd);
+        }
         // The stage returns to `Switching` before the switch is reverted. At `Started`, a repeated
         // cancel would check etcd's log again, and would count a missing log as one with new
         // writes.
@@ -132,11 +154,11 @@ fn require_cancelled_converter(record: &Record, facts: &Facts) -> Result<(), Ref
 /// Decides `undo stop`, which stops metastore, and is never refused. `RecordHalt` marks in the
 /// record that this step has run, so that `undo start` is suggested next.
 pub(super) fn undo_stop(facts: &Facts) -> Vec<Action> {
-    // A metastore that does not run must be stopped too if a reboot could start it.
+    // A metastore that does not run must be stopped too if anything could start it.
     let needs_stop = facts.metastore.runs || facts.metastore.may_start;
-    if !needs_stop && facts.etcd.runs {
+    if facts.etcd.runs && !facts.metastore.runs {
         // The host is already in the state to which an undo leads.
-        return Vec::new();
+        return needs_stop.then_some(Action::Stop(Server::Metastore)).into_iter().collect();
     }
     if !needs_stop {
         return vec![Action::RecordHalt];

@@ -12,6 +12,7 @@ use super::order::{Position, own_position};
 use super::progress::{Expected, expected_server, prepared_record, unfinished};
 use super::record::{Direction, Record, Route, Stage};
 use super::step::{Hosts, Refusal, Step};
+use super::verification::{not_moved, two_stores};
 
 /// Whether the step needs [`Facts::view`], the cluster's state from a linearizable read.
 pub(crate) fn reads_cluster(step: Step, facts: &Facts) -> bool {
@@ -27,6 +28,9 @@ pub(crate) fn reads_cluster(step: Step, facts: &Facts) -> bool {
 
 /// Returns the actions of `step` on this host, or the reason why it must not run.
 pub(crate) fn decide(step: Step, facts: &Facts) -> Decision {
+    if takes_other_store_for_moved(step, facts) {
+        return Err(not_moved(facts));
+    }
     match step {
         Step::Prepare(direction) => prepare(direction, facts),
         Step::StopApiServer => stop_api_server(facts),
@@ -39,6 +43,20 @@ pub(crate) fn decide(step: Step, facts: &Facts) -> Decision {
         Step::UndoStop => Ok(undo_stop(facts)),
         Step::UndoStart => undo_start(facts),
     }
+}
+
+/// Whether `step` would treat a store that no move has made as the result of a move in.
+fn takes_other_store_for_moved(step: Step, facts: &Facts) -> bool {
+    let is_adopted = |record: &Record| record.is_adopted && record.stage == Stage::Started;
+    let applies = match step {
+        Step::Prepare(direction) | Step::Stop(direction) | Step::Convert(direction) => {
+            direction == Direction::In
+        }
+        // After `undo stop`, this step is the way to start any metastore again.
+        Step::Start(Direction::In) => facts.metastore.may_start && two_stores(facts).is_some(),
+        _ => false,
+    };
+    applies && !facts.etcd.runs && facts.record.as_ref().is_some_and(is_adopted)
 }
 
 /// Whether metastore is stopped, and this host has a record of a move out that has not begun.
@@ -65,7 +83,8 @@ fn stop_api_server(facts: &Facts) -> Decision {
 }
 
 /// Allows starting Kubernetes' API server unless this host is between the stop of one server and
-/// the start of the other, or a member of the store is stopped.
+/// the start of the other, or a member of the store is stopped. After a move, the store is verified
+/// first.
 fn start_api_server(facts: &Facts) -> Decision {
     if let Some(record) = &facts.record {
         if record.is_in_outage() {
@@ -82,6 +101,9 @@ fn start_api_server(facts: &Facts) -> Decision {
                 stopped.join(", ")
             ))
             .then(start_step, Hosts::Named(stopped)));
+        }
+        if record.has_moved() {
+            return Ok(vec![Action::Verify, Action::StartApiServer]);
         }
     }
     Ok(vec![Action::StartApiServer])

@@ -19,6 +19,9 @@ pub(crate) struct Facts {
     pub has_unfinished_join: bool,
     /// etcd has stored an entry since a move out restored its data.
     pub has_etcd_served: bool,
+    /// The old server's data has changed since the move has stopped it: the server has run all the
+    /// same, or the data was replaced.
+    pub has_source_changed: bool,
     /// Whether another host has already undone the move. The evidence is that its etcd runs with
     /// the cluster id of this host's etcd data. It is `None` unless both cluster ids were read.
     pub is_undone_elsewhere: Option<bool>,
@@ -28,12 +31,14 @@ pub(crate) struct Facts {
     pub sources: Vec<Other>,
     /// The other members of the cluster that replaces it.
     pub targets: Vec<Other>,
+    /// The members that etcd has gained since a move out. They are read only to discard its writes.
+    pub added: Vec<Other>,
     /// The API servers of all control plane nodes. A running one is seen as [`Seen::Open`].
     pub api_servers: Vec<Other>,
     /// What this host's member reports, or why it cannot. It is read after `sources`, and only if
     /// [`reads_cluster`](super::reads_cluster) asks for it.
     pub view: Option<Result<View, String>>,
-    /// The operator has confirmed that an undo drops metastore's writes.
+    /// The operator has confirmed that going back drops the new server's writes.
     pub discards_writes: bool,
     /// The members that the operator has named with `--assume-stopped`.
     pub assumed_stopped: Vec<String>,
@@ -43,7 +48,7 @@ pub(crate) struct Facts {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Local {
     pub runs: bool,
-    /// A reboot or a dependency could start it.
+    /// A reboot, a dependency or `systemctl start` could start it.
     pub may_start: bool,
     pub has_data: bool,
 }

@@ -128,7 +128,7 @@ pub(crate) fn obstacles(direction: Direction, view: &View, others: &[Other]) -> 
 /// Decides `stop`, which stops the source on this host once it is this host's turn.
 pub(super) fn stop(record: &Record, facts: &Facts) -> Decision {
     if record.stage >= Stage::Stopped {
-        return Ok(Vec::new());
+        return Ok(missing_stops(record, facts));
     }
     let direction = record.direction;
     let source = direction.source();
@@ -145,14 +145,27 @@ pub(super) fn stop(record: &Record, facts: &Facts) -> Decision {
     if own_position(record) == Position::Converter && !has_stopped {
         actions.push(Action::CheckDirectory(source));
     }
+    if local.runs {
+        let has_quorum = own_position(record) != Position::Last;
+        actions.push(if has_quorum { Action::NoteContents } else { Action::NoteLocalContents });
+    }
     actions.extend([Action::Record(Stage::Stopping), Action::Stop(source)]);
     // The target's unit must not run before it has the data, and it may be running already: Debian
     // starts an empty etcd when the package is installed.
     if facts.route == Route::OwnUnits {
         actions.push(Action::Stop(direction.target()));
     }
-    actions.push(Action::Record(Stage::Stopped));
+    actions.extend([Action::NoteStoppedData, Action::Record(Stage::Stopped)]);
     Ok(actions)
+}
+
+/// Stops each server again that could start although it must not, for example because the file that
+/// prevents that was removed. That is the source, and before the switch also the target.
+fn missing_stops(record: &Record, facts: &Facts) -> Vec<Action> {
+    let target = (record.stage < Stage::Switching).then_some(record.direction.target());
+    let servers = [record.direction.source()].into_iter().chain(target);
+    let is_unblocked = |server: &Server| !record.is_adopted && facts.local(*server).may_start;
+    servers.filter(is_unblocked).map(Action::Stop).collect()
 }
 
 fn require_stopped_api_servers(facts: &Facts) -> Result<(), Refusal> {
@@ -249,32 +262,39 @@ pub(super) fn convert(record: &Record, facts: &Facts) -> Decision {
         return Ok(Vec::new());
     }
     require_stopped_sources(record, facts)?;
-    if direction == Direction::In && record.stage == Stage::Stopped && facts.metastore.has_data {
+    // An interrupted conversion may have finished its store, which has never served.
+    let may_be_own = record.stage == Stage::Converting && !facts.has_metastore_served;
+    if direction == Direction::In && facts.metastore.has_data && !may_be_own {
         return Err(begin_again(direction, "another store has appeared in metastore's directory"));
     }
-    let convert = Action::Convert(direction);
-    Ok(vec![Action::Record(Stage::Converting), convert, Action::Record(Stage::Converted)])
+    let mut actions = missing_stops(record, facts);
+    actions.extend([Action::Record(Stage::Converting), Action::Convert(direction)]);
+    actions.push(Action::Record(Stage::Converted));
+    Ok(actions)
 }
 
 /// Decides `start`, which switches this host to the target, and starts it.
 pub(super) fn start(record: &Record, facts: &Facts) -> Decision {
     let direction = record.direction;
     let start = Action::Start(direction.target());
+    let mut actions = missing_stops(record, facts);
     if record.stage == Stage::Started && facts.local(direction.target()).runs {
         // The action also waits for the target, so it is repeated although the target runs.
-        return Ok(vec![start]);
+        actions.extend([Action::CheckMovedData, start]);
+        return Ok(actions);
     }
     require_not_undone(record, facts)?;
     require_stopped_sources(record, facts)?;
     require_data(record, facts)?;
     if record.stage == Stage::Started {
         // The host is already switched. Recording the stage again clears `Record::is_halted`.
-        return Ok(vec![Action::Record(Stage::Started), start]);
+        actions.extend([Action::CheckMovedData, Action::Record(Stage::Started), start]);
+        return Ok(actions);
     }
-    let mut actions = Vec::new();
-    if direction == Direction::Out {
-        actions.push(Action::RestoreExport);
-    }
+    actions.push(match direction {
+        Direction::In => Action::CheckMovedData,
+        Direction::Out => Action::RestoreExport,
+    });
     actions.extend([Action::Record(Stage::Switching), Action::Switch(direction)]);
     actions.extend([Action::Record(Stage::Started), start]);
     Ok(actions)

@@ -14,7 +14,7 @@ pub(super) fn quorum(members: usize) -> usize {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Position {
+pub(crate) enum Position {
     First,
     Converter,
     Last,
@@ -60,7 +60,7 @@ impl Order {
     }
 }
 
-pub(super) fn own_position(record: &Record) -> Position {
+pub(crate) fn own_position(record: &Record) -> Position {
     Order::of(&record.sources).position(&record.name)
 }
 

@@ -4,8 +4,8 @@
 //! the one member whose data is converted. An *undo* returns to etcd's data from before the move
 //! in.
 
-use super::facts::{Facts, Other, Seen, names};
-use super::order::{Position, own_position};
+use super::facts::{Facts, Other, Seen, names, running};
+use super::order::{Position, own_position, quorum};
 use super::record::{Direction, Record, Server, Stage};
 use super::step::{Hosts, Refusal, Step};
 
@@ -81,7 +81,7 @@ pub(super) fn prepared_record(direction: Direction, facts: &Facts) -> Result<&Re
             let source_was_restarted = record.stage >= Stage::Stopped && facts.local(source).runs;
             let has_finished = record.stage == Stage::Started;
             if !source_was_restarted {
-                Ok(record)
+                require_unchanged_source(record, facts).map(|()| record)
             } else if has_finished {
                 Err(Refusal::new(format!("{source} runs on this host again"))
                     .then(Step::Prepare(direction), Hosts::All))
@@ -99,6 +99,23 @@ pub(super) fn prepared_record(direction: Direction, facts: &Facts) -> Result<&Re
                 .then(Step::Prepare(direction), Hosts::This))
         }
     }
+}
+
+/// Refuses if the old server has run since its stop. It may have accepted writes, which the
+/// converted or exported data lacks.
+fn require_unchanged_source(record: &Record, facts: &Facts) -> Result<(), Refusal> {
+    let direction = record.direction;
+    // The last members have no quorum by themselves, and start the new server after all others. If
+    // those have started, they have not run the old one, and a return may no longer be possible.
+    let have_others_started =
+        running(&facts.targets, direction.target()).len() >= quorum(record.targets.len());
+    let is_harmless = own_position(record) == Position::Last && have_others_started;
+    if !facts.has_source_changed || is_harmless {
+        return Ok(());
+    }
+    let source = direction.source();
+    let reason = format!("{source} has run on this host since its stop, or its data was replaced");
+    Err(begin_again(direction, &reason))
 }
 
 /// Refuses if any of the members could not be probed, because it may still be running.

@@ -105,6 +105,11 @@ impl Member {
         let client_ports = ports.collect::<BTreeSet<_>>().into_iter().collect();
         Self { name: name.to_owned(), peer_urls, client_ports }
     }
+
+    /// Whether one of `members` has a peer URL of this one, under any name.
+    pub(crate) fn is_among(&self, members: &[Self]) -> bool {
+        members.iter().flat_map(|member| &member.peer_urls).any(|url| self.peer_urls.contains(url))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -123,6 +128,11 @@ pub(crate) struct Record {
     /// The members of the cluster that replaces it.
     pub targets: Vec<Member>,
     pub details: Details,
+    #[serde(default)]
+    pub evidence: Evidence,
+    /// The record describes a metastore that was found on the host, and that no move has started.
+    #[serde(default)]
+    pub is_adopted: bool,
 }
 
 impl Record {
@@ -145,6 +155,11 @@ impl Record {
         self.is_halted && !needs_cancel
     }
 
+    /// Whether this program has switched the host to the new server.
+    pub(crate) fn has_moved(&self) -> bool {
+        self.stage == Stage::Started && !self.is_adopted
+    }
+
     /// Whether the host is prepared, or has steps left.
     pub(crate) fn is_under_way(&self) -> bool {
         !matches!(self.stage, Stage::Idle | Stage::Started)
@@ -159,6 +174,32 @@ impl Record {
     pub(crate) fn is_in_outage(&self) -> bool {
         self.has_begun() && self.stage != Stage::Started
     }
+}
+
+/// What a move has observed, so that it can recognize its result.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Evidence {
+    /// The revision of this host's old member at its stop, or else at the rehearsal.
+    pub revision: i64,
+    /// The old cluster's hash at that revision.
+    pub hash: Option<KvHash>,
+    /// The rehearsal has found that etcd and metastore compute the same hash of this data.
+    pub can_compare_hashes: bool,
+    /// The id of the new cluster, once this host has converted, restored or verified its data.
+    pub cluster_id: Option<u64>,
+    /// A digest of the old server's files at its stop.
+    pub source_stamp: Option<String>,
+    /// A digest of the store that this host has converted, before its first start.
+    pub converted_stamp: Option<String>,
+}
+
+/// A result of HashKV.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KvHash {
+    pub hash: u32,
+    /// The compacted revision, on which the hash depends too.
+    pub compacted: i64,
 }
 
 /// Values that later actions need. The rules do not read them.

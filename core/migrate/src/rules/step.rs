@@ -5,6 +5,8 @@ use super::record::Direction;
 
 /// The path, on every host, of the snapshot that carries the data from metastore back to etcd.
 pub(crate) const EXPORT_FILE: &str = "/var/lib/metastore.db";
+/// The path of a host's record of the migration.
+pub(crate) const RECORD_FILE: &str = "/var/lib/metastore-migrate.json";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {

@@ -329,6 +329,117 @@ fn an_undo_leads_to_etcd_at_each_point_of_a_move_in() {
     });
 }
 
+/// At each point of the manual, something starts all that is not blocked, and it runs for a while.
+fn start_anything_at_each_point(size: usize, only_disables: bool) {
+    for (route, direction) in ROUTES.into_iter().flat_map(|route| DIRECTIONS.map(|to| (route, to)))
+    {
+        let mut cluster = serving(route, size, direction);
+        cluster.only_disables = only_disables;
+        for step in manual(&cluster, route, direction) {
+            follow(&mut cluster, step);
+            let mut cluster = cluster.clone();
+            let stopped = cluster.stopped_hosts();
+            stopped.iter().for_each(|host| cluster.start_what_is_not_blocked(*host));
+            stopped.iter().for_each(|host| cluster.stop_by_hand(*host));
+            cluster.follow_messages(0, direction);
+        }
+    }
+}
+
+#[test]
+fn nothing_that_starts_at_any_moment_loses_a_write() {
+    (1..=5).for_each(|size| start_anything_at_each_point(size, false));
+}
+
+#[test]
+#[should_panic(expected = "lacks an acknowledged write")]
+fn the_model_loses_a_write_if_a_stop_only_disables_the_unit() {
+    start_anything_at_each_point(1, true);
+}
+
+#[test]
+fn a_server_that_is_forced_to_run_after_its_stop_loses_no_write() {
+    for size in 1..=5 {
+        at_each_point(size, |cluster, direction, rest| {
+            let stopped = cluster.stopped_hosts();
+            // Any of the stopped hosts run the old server together for a while.
+            for chosen in 1..1_u32 << stopped.len() {
+                let is_chosen =
+                    |(bit, host): (u32, &usize)| (chosen >> bit & 1 == 1).then_some(*host);
+                let hosts: Vec<_> = (0..).zip(&stopped).filter_map(is_chosen).collect();
+                let mut cluster = cluster.clone();
+                hosts.iter().for_each(|host| cluster.force_start(*host, direction.source()));
+                hosts.iter().for_each(|host| cluster.stop_by_hand(*host));
+                for (host, step) in rest {
+                    cluster.copy_export(cluster.converter(), *host);
+                    drop(cluster.run(*host, *step, WHOLE));
+                }
+                cluster.follow_messages(0, direction);
+            }
+        });
+    }
+}
+
+#[test]
+fn a_store_that_no_move_has_made_is_no_result_of_a_move_in() {
+    let mut facts = serving(Route::OwnUnits, 1, Direction::Out).facts(0, Step::UndoStop);
+    facts.record.as_mut().unwrap().is_adopted = true;
+    facts.etcd.may_start = true;
+    assert!(!awaits_verification(&facts));
+    for step in [Step::Prepare, Step::Stop, Step::Convert, Step::Start] {
+        let reason = decide(step(Direction::In), &facts).unwrap_err().reason;
+        assert!(reason.contains("two unrelated stores"), "{reason}");
+    }
+    assert!(decide(Step::Prepare(Direction::Out), &facts).is_ok());
+    facts.metastore = Local { has_data: true, ..Local::default() };
+    assert!(decide(Step::Start(Direction::In), &facts).is_ok(), "it reverts `undo stop`");
+}
+
+#[test]
+fn only_the_moved_data_in_the_intended_server_passes_the_verification() {
+    let facts = serving(Route::OwnUnits, 3, Direction::Out).facts(0, Step::UndoStop);
+    assert!(awaits_verification(&facts));
+    let mut record = facts.record.unwrap();
+    let hash = |hash, compacted| Some(KvHash { hash, compacted });
+    for member in &mut record.targets {
+        member.peer_urls = vec![format!("http://{}", member.name)];
+    }
+    // A member may have been replaced under another name.
+    let mut members = record.targets.clone();
+    members[2].name = "new".to_owned();
+    let right = Served { server: Server::Metastore, revision: 9, hash: hash(7, 2), members };
+    let old = Served { revision: 8, hash: None, ..right.clone() };
+    assert_eq!(require_moved_data(&record, &old, &facts.targets), Ok(()), "nothing is recorded");
+
+    record.evidence = Evidence { revision: 9, hash: hash(7, 2), ..Evidence::default() };
+    for (served, difference) in [
+        (right.clone(), None),
+        (Served { revision: 20, hash: None, ..right.clone() }, None),
+        (Served { hash: hash(8, 5), ..right.clone() }, None),
+        (Served { hash: hash(8, 2), ..right.clone() }, Some("the hash 8 at revision 9, not 7")),
+        (old, Some("the revision 8")),
+        (Served { server: Server::Etcd, ..right.clone() }, Some("etcd responds")),
+        (Served { members: Vec::new(), ..right }, Some("does not include host-1, host-2")),
+    ] {
+        let reason = require_moved_data(&record, &served, &facts.targets).err().map(|it| it.reason);
+        assert_eq!(reason.is_some(), difference.is_some(), "{served:?}");
+        assert!(reason.unwrap_or_default().contains(difference.unwrap_or_default()), "{served:?}");
+    }
+    assert!(require_cluster_id(&record, "it", Some(1), Some(2)).is_err());
+}
+
+#[test]
+fn an_etcd_that_has_served_is_discarded_only_on_request_and_without_added_members() {
+    let mut cluster = serving(Route::OwnUnits, 1, Direction::Out);
+    cluster.follow_messages(0, Direction::Out);
+    let mut facts = cluster.facts(0, Step::Cancel);
+    assert!(decide(Step::Cancel, &facts).is_err());
+    facts.discards_writes = true;
+    assert!(decide(Step::Cancel, &facts).is_ok());
+    facts.added.push(Other { name: "added".to_owned(), seen: Seen::Runs(Server::Etcd) });
+    assert!(decide(Step::Cancel, &facts).unwrap_err().reason.contains("gained members"));
+}
+
 #[derive(Clone, Copy, Debug)]
 enum Event {
     /// The next step of the manual, whether or not it is refused.
@@ -340,6 +451,7 @@ enum Event {
     },
     StopByHand(usize),
     Reboot(usize),
+    StartWhatIsNotBlocked(usize),
     CancelWithoutTheConverter(usize),
 }
 
@@ -350,6 +462,7 @@ fn event() -> impl Strategy<Value = Event> {
             .prop_map(|(host, step, actions)| Event::Mistake { host, step, actions }),
         1 => (0..5_usize).prop_map(Event::StopByHand),
         1 => (0..5_usize).prop_map(Event::Reboot),
+        2 => (0..5_usize).prop_map(Event::StartWhatIsNotBlocked),
         1 => (0..5_usize).prop_map(Event::CancelWithoutTheConverter),
     ]
 }
@@ -378,6 +491,9 @@ proptest! {
                 }
                 Event::StopByHand(host) => cluster.stop_by_hand(host % size),
                 Event::Reboot(host) => cluster.reboot(host % size),
+                Event::StartWhatIsNotBlocked(host) => {
+                    cluster.start_what_is_not_blocked(host % size);
+                }
                 Event::CancelWithoutTheConverter(host) => {
                     drop(cluster.cancel_without_the_converter(host % size));
                 }

@@ -1,6 +1,7 @@
 //! Checks of this host's data and settings. Each check fails with a message for the operator. They
 //! are used both by the rehearsal of a migration (`prepare`) and by other commands.
 
+use std::fs;
 use std::path::Path;
 
 use metastore_core::store::directory::identity;
@@ -8,7 +9,7 @@ use metastore_messages::data_dir::Name;
 use metastore_settings::{ClusterState, Finding};
 
 use super::etcd_data;
-use crate::failure::{Result, fail};
+use crate::failure::{OnPath, Result, fail};
 use crate::host::systemd::{self, CORE};
 use crate::host::{Host, SETTINGS_FILE, Service, files};
 use crate::rules::{EXPORT_FILE, Refusal, Server};
@@ -74,6 +75,21 @@ pub(super) fn require_existing_state(metastore: &Service) -> Result<()> {
 pub(super) fn require_no_export() -> Result<()> {
     if Path::new(EXPORT_FILE).exists() {
         fail!("{EXPORT_FILE} already exists, and may lack later writes; move it away");
+    }
+    Ok(())
+}
+
+/// Fails if metastore has written its Raft log after `file` was written, because the snapshot may
+/// then lack writes.
+pub(super) fn require_newer_than_log(file: &Path, metastore: &Service) -> Result<()> {
+    let written = file.metadata().and_then(|metadata| metadata.modified()).on("read", file)?;
+    let log = files::tree(&metastore.data.join(Name::Log))?;
+    let is_newer = |entry: &fs::Metadata| entry.modified().is_ok_and(|time| time > written);
+    if log.iter().any(|entry| entry.is_file() && is_newer(entry)) {
+        let file = file.display();
+        fail!(
+            "metastore has run on this host since {file} was written, so that file may lack writes"
+        );
     }
     Ok(())
 }

@@ -15,7 +15,7 @@ use super::switch::remove_drop_in;
 use super::{health, settings};
 use crate::failure::{Result, fail};
 use crate::host::files::{self, OLD_MEMBER, has_store, is_data};
-use crate::host::systemd::{self, CORE, DROP_IN, RETIRED};
+use crate::host::systemd::{self, CORE, DROP_IN, ETCD};
 use crate::host::{Host, SETTINGS_FILE, Service, programs, records};
 use crate::output::say;
 use crate::rules::{Record, Route, Server};
@@ -71,10 +71,9 @@ fn move_member(own_units: &Host, new: &Service) -> Result<()> {
     Ok(())
 }
 
-/// Whether the store is in the new directory, and the file [`RETIRED`] prevents `etcd.service` from
-/// starting.
+/// Whether the store is in the new directory, and `etcd.service` cannot start.
 fn is_moved(new: &Service) -> bool {
-    has_store(&new.data) && Path::new(RETIRED).exists()
+    has_store(&new.data) && systemd::is_blocked(ETCD)
 }
 
 /// Removes the remains of an earlier attempt, copies the settings, and creates the new data

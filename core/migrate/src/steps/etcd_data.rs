@@ -12,6 +12,7 @@ use super::{kubeadm, members};
 use crate::failure::{OnPath, Result, fail};
 use crate::host::files::{self, OLD_MEMBER, is_data};
 use crate::host::programs::{self, output_of};
+use crate::host::systemd::Unit;
 use crate::host::{Host, Service};
 use crate::rules::{Details, Member, Route, Server};
 
@@ -29,15 +30,13 @@ fn minor_version(text: &str) -> Option<u32> {
 /// than the etcd server, which could not start on the result. etcd 3.4 has no etcdutl, and etcdctl
 /// cannot restore since 3.6.
 pub(super) fn choose_tool(host: &Host, details: &Details) -> Result<&'static str> {
-    let version = match (host.route, &host.service(Server::Etcd)?.unit) {
-        (Route::OwnUnits, Some(unit)) => {
-            output_of(&unit.program.to_string_lossy(), &["--version"])?
-        }
-        (Route::Kubeadm, _) => {
-            let image = kubeadm::configured_etcd_image(details)?;
-            image.rsplit(':').next().unwrap_or_default().to_owned()
-        }
-        _ => output_of("etcd", &["--version"])?,
+    let version = if host.route == Route::Kubeadm {
+        let image = kubeadm::configured_etcd_image(details)?;
+        image.rsplit(':').next().unwrap_or_default().to_owned()
+    } else {
+        let unit = Unit::etcd_without_drop_in()?;
+        unit.require(Server::Etcd)?;
+        output_of(&unit.program.to_string_lossy(), &["--version"])?
     };
     let Some(server) = minor_version(&version) else {
         fail!("cannot tell the version of etcd from {version:?}");
@@ -148,6 +147,16 @@ fn segments(log: &Path) -> Vec<PathBuf> {
     let mut files = files::entries(log).unwrap_or_default();
     files.retain(|path| path.extension().is_some_and(|end| end == "wal"));
     files
+}
+
+/// The files that etcd changes when it runs, also if its directory `member` has been renamed to
+/// `member.old`. Returns `None` if there is no database.
+pub(super) fn database_and_log(etcd: &Service) -> Option<Vec<PathBuf>> {
+    let members = [etcd.member_directory(), etcd.data.join(OLD_MEMBER)];
+    let member = members.into_iter().find(|member| files::has_database(member))?;
+    let mut paths = segments(&etcd.wal_dir().unwrap_or_else(|| member.join("wal")));
+    paths.push(member.join("snap/db"));
+    Some(paths)
 }
 
 /// Reads the cluster id from the log of the stopped etcd, even if its directory `member` has been

@@ -11,7 +11,7 @@ use std::path::Path;
 use metastore_messages::data_dir::Name;
 
 use super::request::Request;
-use super::{etcd_data, members};
+use super::{etcd_data, evidence, members};
 use crate::cluster::{
     Client, etcd_cluster_ids, look_at_client_ports, look_at_members, look_at_port,
 };
@@ -19,12 +19,12 @@ use crate::failure::{OnPath, Result};
 use crate::host::{Host, Service, manifest, pods};
 use crate::output::say;
 use crate::rules::{
-    Details, Direction, EXPORT_FILE, Facts, Member, Other, Record, Route, Seen, Server, Stage,
-    Step, reads_cluster,
+    Details, Direction, EXPORT_FILE, Evidence, Facts, Member, Other, Record, Route, Seen, Server,
+    Stage, Step, reads_cluster,
 };
 
-/// A placeholder name for the members that may have been added since the move in. It is used if
-/// metastore's member list cannot be read, and the operator can pass it to `--assume-stopped`.
+/// A placeholder name for the members that may have been added since a move. It is used if the
+/// new server's member list cannot be read, and the operator can pass it to `--assume-stopped`.
 const ADDED_MEMBERS: &str = "added-members";
 
 /// The facts of this host alone.
@@ -44,10 +44,14 @@ pub(super) fn local_facts(host: &Host, stored: Option<Record>) -> Result<Facts> 
         has_metastore_served,
         has_unfinished_join,
         has_etcd_served: stored.as_ref().is_some_and(|record| has_etcd_served(host, record)),
+        has_source_changed: stored
+            .as_ref()
+            .is_some_and(|it| evidence::has_source_changed(host, it)),
         is_undone_elsewhere: None,
         has_export: Path::new(EXPORT_FILE).exists(),
         sources: Vec::new(),
         targets: Vec::new(),
+        added: Vec::new(),
         api_servers: Vec::new(),
         view: None,
         discards_writes: false,
@@ -129,6 +133,8 @@ fn record_from_settings(
         target_name: name.clone(),
         targets: members::configured(service),
         details,
+        evidence: Evidence::default(),
+        is_adopted: true,
     })
 }
 
@@ -184,7 +190,11 @@ pub(super) fn add_remote_facts(host: &Host, request: &Request, facts: &mut Facts
     if host.route == Route::Kubeadm {
         facts.api_servers = probe_api_servers(record)?;
     }
-    for other in facts.sources.iter_mut().chain(&mut facts.targets).chain(&mut facts.api_servers) {
+    if request.step == Step::Cancel && request.discards_writes && facts.has_etcd_served {
+        facts.added = probe_added_members(host, record);
+    }
+    let all = [&mut facts.sources, &mut facts.targets, &mut facts.added, &mut facts.api_servers];
+    for other in all.into_iter().flatten() {
         if matches!(other.seen, Seen::Unknown(_)) && request.assumed_stopped.contains(&other.name) {
             other.seen = Seen::Stopped;
         }
@@ -217,6 +227,22 @@ fn probe_others(all: &[Member], own_name: &str, services: &[&Service], step: Ste
         }
     }
     probed
+}
+
+/// Probes the members of this host's etcd that the move out has not created.
+fn probe_added_members(host: &Host, record: &Record) -> Vec<Other> {
+    let connected = host.service(Server::Etcd).and_then(Client::connect);
+    match connected.and_then(|client| client.members()) {
+        Ok(view) => {
+            let mut added = members::without(&view.members, &record.target_name);
+            added.retain(|member| !member.is_among(&record.targets));
+            look_at_members(&added, &host.services())
+        }
+        Err(refusal) => {
+            let cause = format!("etcd's member list cannot be read: {}", refusal.reason);
+            vec![Other { name: ADDED_MEMBERS.to_owned(), seen: Seen::Unknown(cause) }]
+        }
+    }
 }
 
 /// Replaces the recorded members with the running server's list, because members may have been

@@ -6,12 +6,17 @@ use crate::failure::{Result, fail};
 use crate::host::Host;
 use crate::host::programs::{Progress, wait_until};
 use crate::output::say;
-use crate::rules::{Member, Seen, Server};
+use crate::rules::{Member, Seen, Server, View};
 
 /// Fails unless this member serves linearizable reads, and every member votes and responds.
 pub(super) fn require_all_voters(host: &Host, server: Server) -> Result<()> {
+    require_voters_of(&Client::connect(host.service(server)?)?, host, server).map(drop)
+}
+
+/// Like [`require_all_voters`], with a connection to this host's member. Returns the members.
+pub(super) fn require_voters_of(client: &Client, host: &Host, server: Server) -> Result<View> {
     let service = host.service(server)?;
-    let view = Client::connect(service)?.linearizable_members()?;
+    let view = client.linearizable_members()?;
     if let Some(name) = view.not_voting.first() {
         fail!("the member {name} does not vote");
     }
@@ -20,7 +25,7 @@ pub(super) fn require_all_voters(host: &Host, server: Server) -> Result<()> {
     if let Some(other) = seen.iter().find(|other| other.seen != Seen::Runs(server)) {
         fail!("the member {} does not respond; start it, or remove it if it is lost", other.name);
     }
-    Ok(())
+    Ok(view)
 }
 
 pub(super) fn wait_for_all_voters(host: &Host, server: Server) -> Result<()> {

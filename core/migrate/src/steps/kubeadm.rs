@@ -1,23 +1,23 @@
-//! The steps that only a kubeadm control plane node needs.
+//! etcd's manifest and kubeadm's configuration on a control plane node.
 //!
 //! On such a node, etcd runs as a static Pod. A *move in* replaces etcd's image in the Pod's
 //! manifest with the image of core, which is metastore's server. A *move out* returns to etcd. The
 //! ConfigMap `kubeadm-config` must name the same image, because kubeadm uses it for joins and
 //! upgrades.
 
+use std::fs;
 use std::path::Path;
 use std::process::Command;
 
 use serde_json::{Value, json};
 
-use super::{health, members};
+use super::members;
 use crate::failure::{OnPath, Result, fail};
-use crate::host::manifest::{self, API_SERVER, ETCD, ETCD_BEFORE, Manifest};
+use crate::host::manifest::{self, ETCD, ETCD_BEFORE, Manifest};
 use crate::host::pods::{self, kubectl};
 use crate::host::programs::{self, output, output_with_input};
-use crate::host::{Host, files, records};
-use crate::output::say;
-use crate::rules::{Details, Record, Route, Server};
+use crate::host::{Host, Service, files};
+use crate::rules::{Details, Hosts, Record, Server, Step};
 
 /// Splits an image into its repository and its tag. kubeadm requires the name `etcd` between them.
 fn image_parts(image: &str) -> Result<(&str, &str)> {
@@ -74,11 +74,46 @@ pub(super) fn regenerate_etcd_manifest(host: &Host, record: &Record) -> Result<(
     if manifest::active_path(ETCD).exists() || !host.runs_core(&Manifest::of(ETCD)?) {
         return Ok(());
     }
+    future_etcd(&record.details, host.service(Server::Metastore)?)
+        .map_err(|refusal| refusal.then(Step::Cancel, Hosts::All))?;
+    run_with_config(etcd_phase(&record.details)?, &record.details).map(drop)
+}
+
+/// The command with which kubeadm writes etcd's manifest.
+fn etcd_phase(details: &Details) -> Result<Command> {
     let mut command = programs::command("kubeadm", &["init", "phase", "etcd", "local"])?;
-    if let Some(patches) = &record.details.kubeadm_patches {
+    if let Some(patches) = &details.kubeadm_patches {
         command.arg("--patches").arg(patches);
     }
-    run_with_config(command, &record.details).map(drop)
+    Ok(command)
+}
+
+/// Has kubeadm render etcd's manifest, without changing the node. Returns its settings, and
+/// fails if etcd would not find the data that is restored in the directory of `core`.
+pub(super) fn future_etcd(details: &Details, core: &Service) -> Result<Service> {
+    let directory = tempfile::tempdir().on("write to", std::env::temp_dir())?;
+    let mut command = etcd_phase(details)?;
+    command.arg("--dry-run").env("KUBEADM_INIT_DRYRUN_DIR", directory.path());
+    run_with_config(command, details)?;
+    // Before release 1.32, kubeadm writes to a new directory in `tmp`.
+    let in_tmp = files::entries(&directory.path().join("tmp")).unwrap_or_default();
+    let places = in_tmp.into_iter().chain([directory.path().into()]);
+    let mut texts = places.filter_map(|place| fs::read_to_string(place.join("etcd.yaml")).ok());
+    let Some(text) = texts.next() else {
+        fail!("kubeadm writes no manifest for etcd; its configuration must have etcd.local");
+    };
+    let manifest = Manifest::parse(&manifest::stopped_path(ETCD), text)?;
+
+    let mut etcd = Service::of_manifest(&manifest)?;
+    etcd.label = "the manifest that kubeadm writes".to_owned();
+    let remedy = "correct etcd.local in the ConfigMap kubeadm-config, such as its dataDir, or give \
+        --patches to `move-out prepare`";
+    etcd.require_place_of(core, remedy)?;
+    let on_host = manifest.host_path(etcd.settings.member.data_dir.as_ref());
+    if on_host.and_then(|path| path.canonicalize().ok()).as_ref() != Some(&core.data) {
+        fail!("{} does not mount the host's {}; {remedy}", etcd.label, core.data.display());
+    }
+    Ok(etcd)
 }
 
 /// Runs a kubeadm command with the saved configuration on its standard input, and returns its
@@ -174,53 +209,15 @@ pub(super) fn prepare_for_etcd(record: &mut Record, patches: Option<&Path>) -> R
     pods::pull(&configured_etcd_image(details)?)
 }
 
-fn running_server(host: &Host) -> Result<Server> {
-    match host.running_server()? {
-        Some(server) => Ok(server),
-        None => {
-            fail!("neither etcd nor metastore runs on this node; see `metastore-migrate status`")
-        }
-    }
-}
-
-/// Waits until every member votes, then starts this node's API server and waits until it is ready.
-pub(super) fn start_api_server(host: &Host) -> Result<()> {
-    programs::find("kubectl")?;
-    // Fail before the wait if the manifest cannot be read.
-    Manifest::of(API_SERVER)?;
-    say("Waiting until every member votes.");
-    health::wait_for_all_voters(host, running_server(host)?)?;
-    pods::start(API_SERVER)?;
-    pods::wait_for_api_server()?;
-    say("The API server is ready.");
-    Ok(())
-}
-
-/// Returns this host and the details of its last migration. Fails unless the store runs as
-/// kubeadm's static Pod and no migration is in progress between a stop and a start.
-fn require_kubeadm_node() -> Result<(Host, Details)> {
-    let record = records::load()?;
-    let host = Host::detect(record.as_ref());
-    if host.route != Route::Kubeadm {
-        fail!("the store of this host does not run as kubeadm's static Pod");
-    }
-    if record.as_ref().is_some_and(Record::is_in_outage) {
-        fail!("the migration of this node has not finished; see `metastore-migrate status`");
-    }
-    Ok((host, record.map(|record| record.details).unwrap_or_default()))
-}
-
-/// Updates the ConfigMap `kubeadm-config` to name the image of the server that runs on this node.
-pub(crate) fn configure() -> Result<()> {
-    let (host, details) = require_kubeadm_node()?;
-    let server = running_server(&host)?;
+/// Updates the ConfigMap `kubeadm-config` to name the image of `server`.
+pub(super) fn configure_image(server: Server, details: &Details) -> Result<()> {
     let old = cluster_configuration()?;
     let new = if server == Server::Metastore {
         let image = Manifest::of(ETCD)?.container.image;
         let (repository, tag) = image_parts(&image)?;
         with_image(&old, Some(repository), Some(tag))?
-    } else if names_core(&old, &details)? {
-        with_etcd_image(&old, &details)?
+    } else if names_core(&old, details)? {
+        with_etcd_image(&old, details)?
     } else {
         old
     };
@@ -233,32 +230,5 @@ pub(crate) fn configure() -> Result<()> {
         "--patch",
         &patch,
     ])?)?;
-    say(&format!("kubeadm now uses the image of {server} for joins and upgrades."));
-    Ok(())
-}
-
-/// Restarts core with another image, and then makes sure that the API server runs.
-pub(crate) fn change_image(image: &str) -> Result<()> {
-    let (host, _details) = require_kubeadm_node()?;
-    // Core may be down, for example because of its image, so its data is the evidence.
-    if !host.state_of(Server::Metastore)?.has_data {
-        fail!("this node does not run core");
-    }
-    check_image(Some(image), &host)?;
-    let current = Manifest::of(ETCD)?;
-    if current.container.image != image {
-        let changed = current.with_image(image)?;
-        // Stopping a member that serves could cost the quorum, so all voters must be available. A
-        // member that does not serve can always be restarted, for example to return to the earlier
-        // image.
-        if health::serves(&host, Server::Metastore) {
-            health::require_all_voters(&host, Server::Metastore)?;
-        }
-        pods::stop(ETCD)?;
-        files::write(&manifest::stopped_path(ETCD), &changed.text, 0o600)?;
-    }
-    pods::start(ETCD)?;
-    start_api_server(&host)?;
-    say("When all nodes have this image, run `metastore-migrate kubeadm configure` once.");
     Ok(())
 }

@@ -8,10 +8,14 @@
 
 use std::path::Path;
 
+use metastore_core::store::directory;
+
 use super::gather::has_etcd_served;
 use super::request::Request;
-use super::{checks, etcd_data, health, kubeadm, members, rehearsal, switch};
-use crate::cluster::etcd_cluster_ids;
+use super::{
+    checks, control_plane, etcd_data, evidence, health, kubeadm, members, rehearsal, switch, verify,
+};
+use crate::cluster::{Client, etcd_cluster_ids};
 use crate::failure::{OnPath, Result, fail};
 use crate::host::files::{self, OLD_MEMBER, has_store};
 use crate::host::programs::{self, Progress, wait_until};
@@ -38,7 +42,19 @@ impl Performer<'_> {
             }
             Action::Rehearse(direction) => self.rehearse(direction),
             Action::CheckDirectory(server) => checks::require_data_in_use(self.host, server),
+            Action::NoteContents => self.note_contents(),
+            Action::NoteLocalContents => {
+                self.note_local_contents();
+                Ok(())
+            }
             Action::Stop(server) => self.stop(server),
+            Action::NoteStoppedData => {
+                self.note_stopped_data();
+                Ok(())
+            }
+            Action::CheckMovedData => {
+                verify::check_stored_data(self.host, self.required_record()?).map(drop)
+            }
             Action::Start(server) => self.start(server),
             Action::Convert(Direction::In) => self.convert(),
             Action::Convert(Direction::Out) => self.export(),
@@ -49,8 +65,9 @@ impl Performer<'_> {
             Action::RequireUnusedEtcd => self.require_unused_etcd(),
             Action::UndoSwitchOut => switch::undo_switch_out(self.host, self.required_record()?),
             Action::UndoSwitchIn => switch::undo_switch_in(self.host),
+            Action::Verify => verify::wait(),
             Action::StopApiServer => pods::stop(manifest::API_SERVER),
-            Action::StartApiServer => kubeadm::start_api_server(self.host),
+            Action::StartApiServer => control_plane::start_api_server(self.host),
         }
     }
 
@@ -81,6 +98,31 @@ impl Performer<'_> {
 
     fn required_record(&self) -> Result<&Record> {
         self.record.as_ref().ok_or_else(|| Refusal::new("this host is not prepared"))
+    }
+
+    fn note_contents(&mut self) -> Result<()> {
+        let Some(record) = &mut self.record else { return Ok(()) };
+        let client = Client::connect(self.host.service(record.direction.source())?)?;
+        evidence::note_contents(&client, &mut record.evidence)?;
+        // The hash takes time, and the stop must closely follow a linearizable read.
+        client.revision().map(drop)
+    }
+
+    fn note_local_contents(&mut self) {
+        let Some(record) = self.record.as_mut().filter(|_record| !Client::logs_in()) else {
+            return;
+        };
+        let connected = self.host.service(record.direction.source()).and_then(Client::connect);
+        // After a failure, the values of the rehearsal remain.
+        if let Ok(client) = connected {
+            drop(evidence::note_contents(&client.without_quorum(), &mut record.evidence));
+        }
+    }
+
+    fn note_stopped_data(&mut self) {
+        if let Some(record) = &mut self.record {
+            record.evidence.source_stamp = evidence::stamp(self.host, record.direction.source());
+        }
     }
 
     /// Fails if etcd may have accepted writes since its data was restored, because a return to
@@ -117,7 +159,7 @@ impl Performer<'_> {
         let is_stopped = self.host.stop_metastore_until_next_boot()?;
         if is_stopped {
             fail!(
-                "metastore is stopped, but may start at the next boot: {}. Correct that, and \
+                "metastore is stopped, but may start again: {}. Correct that, and \
                  repeat the command",
                 failure.reason
             );
@@ -142,8 +184,8 @@ impl Performer<'_> {
     }
 
     /// Converts etcd's data into a store for metastore, unless an earlier attempt has created the
-    /// store.
-    fn convert(&self) -> Result<()> {
+    /// store, and notes in the record how to recognize it.
+    fn convert(&mut self) -> Result<()> {
         let etcd = self.host.service(Server::Etcd)?;
         let metastore = self.host.service(Server::Metastore)?;
         let mut member = etcd.member_directory();
@@ -167,6 +209,10 @@ impl Performer<'_> {
                     .then(Step::UndoStart, Hosts::All)
             })?;
             say(summary.lines().next().unwrap_or_default());
+        }
+        if let Some(record) = &mut self.record {
+            record.evidence.cluster_id = directory::cluster_id(&metastore.data);
+            record.evidence.converted_stamp = evidence::stamp(self.host, Server::Metastore);
         }
         metastore.take_ownership(&metastore.data)
     }
@@ -198,6 +244,11 @@ impl Performer<'_> {
         let etcd = self.host.service(Server::Etcd)?;
         let converter = Order::of(&record.sources).converter;
         let file = Path::new(EXPORT_FILE);
+        if converter == record.name && record.evidence.source_stamp.is_none() {
+            // Without a stamp, only the time of the export shows whether metastore has run since.
+            checks::require_newer_than_log(file, self.host.service(Server::Metastore)?)
+                .map_err(|refusal| refusal.then(Step::Cancel, Hosts::All))?;
+        }
         let tool = etcd_data::choose_tool(self.host, &record.details)?;
         let restored = etcd_data::restore(tool, file, etcd, &record.targets)?;
         let is_converters_file = if converter == record.name {
@@ -215,6 +266,7 @@ impl Performer<'_> {
         // By this inode, `move-out cancel` later recognizes the store that is set aside.
         let inode = switch::identity_inode(&self.host.service(Server::Metastore)?.data);
         if let Some(record) = &mut self.record {
+            record.evidence.cluster_id = Some(restored.cluster_id);
             record.details.restored_index = Some(restored.last_index);
             // An interrupted attempt may have set the store aside. Its inode is then kept.
             record.details.identity_inode = inode.or(record.details.identity_inode);

@@ -3,24 +3,30 @@
 //! inodes, so it also detects use through links and bind mounts.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::health;
 use crate::failure::{Result, fail};
 use crate::host::files::{self, FileId};
-use crate::host::systemd::RETIRED;
-use crate::host::{Host, SETTINGS_FILE};
+use crate::host::systemd::{self, ETCD};
+use crate::host::{Host, SETTINGS_FILE, Service};
 use crate::output::say;
 use crate::rules::{Route, Server};
 
 const PURGED: &str = "/var/lib/etcd";
+/// The scripts that dpkg runs at a purge. They stay if a package is only removed. Older releases of
+/// Debian and Ubuntu have the server in the package `etcd`.
+const PURGE_SCRIPTS: [&str; 2] =
+    ["/var/lib/dpkg/info/etcd-server.postrm", "/var/lib/dpkg/info/etcd.postrm"];
 /// The most symbolic links that are followed in a chain. Linux has the same limit.
 const LINKS_MAX: u32 = 40;
 
 pub(crate) fn check() -> Result<()> {
-    if !Path::new(RETIRED).exists() {
-        fail!("etcd has not been replaced by metastore's own units: {RETIRED} is missing");
+    if !systemd::is_blocked(ETCD) {
+        let file = systemd::blocking_drop_in(ETCD);
+        fail!("etcd has not been replaced by metastore's own units: {} is missing", file.display());
     }
     let host = Host::new(Route::OwnUnits, None);
     if !host.state_of(Server::Metastore)?.runs {
@@ -40,6 +46,22 @@ pub(crate) fn check() -> Result<()> {
     }
     health::require_all_voters(&host, Server::Metastore)?;
     say(&format!("metastore serves, and uses no file in {PURGED}."));
+    Ok(())
+}
+
+/// Fails if the purge of a package would delete the data directory of `etcd`.
+pub(super) fn require_safe_directory(etcd: &Service) -> Result<()> {
+    let deletes = |script| fs::read_to_string(script).is_ok_and(|text| text.contains(PURGED));
+    if PURGE_SCRIPTS.into_iter().any(deletes)
+        && first_purged(Path::new(PURGED), std::slice::from_ref(&etcd.data))?.is_some()
+    {
+        fail!(
+            "a purge of etcd's package deletes {}, which would contain metastore's data. Move to \
+             metastore's own units instead: run `metastore-migrate move-in prepare` without \
+             --in-place on every host",
+            etcd.data.display()
+        );
+    }
     Ok(())
 }
 
@@ -68,7 +90,6 @@ fn depends_on(path: &Path, doomed: &BTreeSet<FileId>, links_left: u32) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
     use std::os::unix::fs::symlink;
 
     use super::*;

@@ -12,13 +12,16 @@ use std::collections::BTreeSet;
 
 use metastore_messages::words::counted;
 
-use super::members;
 use super::request::Request;
+use super::{evidence, members};
 use crate::cluster::{Client, look_at_members, look_at_self};
 use crate::failure::Result;
-use crate::host::{Host, Service, programs};
+use crate::host::{Host, Service, programs, systemd};
 use crate::output::say;
-use crate::rules::{Details, Direction, Order, Record, Refusal, Seen, Server, Stage, obstacles};
+use crate::rules::{
+    Details, Direction, Evidence, Order, Position, Record, Refusal, Seen, Server, Stage, obstacles,
+    own_position,
+};
 
 pub(super) const INITIAL_CLUSTER: &str = "METASTORE_INITIAL_CLUSTER";
 
@@ -58,6 +61,8 @@ pub(super) fn rehearse(
         sources: members::configured(old_server),
         targets: Vec::new(),
         details,
+        evidence: Evidence::default(),
+        is_adopted: false,
     };
     let mut rehearsal =
         Rehearsal { host, record, client: None, problems: Vec::new(), notes: Vec::new() };
@@ -68,6 +73,10 @@ pub(super) fn rehearse(
         Direction::In => rehearsal.rehearse_move_in(old_server, request),
         Direction::Out => rehearsal.rehearse_move_out(request),
     });
+    for unit in host.units() {
+        rehearsal.attempt(|_rehearsal| systemd::require_blockable(unit));
+    }
+    rehearsal.attempt(Rehearsal::note_contents);
     rehearsal.finish()
 }
 
@@ -88,6 +97,26 @@ impl Rehearsal<'_> {
         for text in texts {
             self.add_problem(text);
         }
+    }
+
+    /// Records what the new server must have at least, unless the rehearsal has already failed.
+    fn note_contents(&mut self) -> Result<()> {
+        let Some(client) = self.client.as_ref().filter(|_client| self.problems.is_empty()) else {
+            return Ok(());
+        };
+        if !self.record.evidence.can_compare_hashes {
+            self.notes.push(
+                "the hash of the data may change, and is not compared, because etcd and metastore \
+                 hash an earlier --bump-revision differently"
+                    .to_owned(),
+            );
+        }
+        // etcd delays writes while it computes a hash, so that is left to the stop if possible.
+        if Client::logs_in() && own_position(&self.record) == Position::Last {
+            return evidence::note_contents(client, &mut self.record.evidence);
+        }
+        self.record.evidence.revision = client.revision()?;
+        Ok(())
     }
 
     /// Prints each distinct note. Returns the record, or one error that lists all problems.

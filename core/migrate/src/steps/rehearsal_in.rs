@@ -18,8 +18,8 @@ use super::checks::{require_data_in_use, require_existing_state, require_no_stor
 use super::rehearsal::{INITIAL_CLUSTER, Rehearsal};
 use super::request::Request;
 use super::switch::set_metastore_store_aside;
-use super::{kubeadm, members, settings};
-use crate::cluster::Client;
+use super::{evidence, kubeadm, members, purge, settings};
+use crate::cluster::{Client, has_http_proxy};
 use crate::failure::Result;
 use crate::host::files::{self, OLD_MEMBER};
 use crate::host::systemd::{self, CORE, DROP_IN};
@@ -32,6 +32,7 @@ impl Rehearsal<'_> {
     pub(super) fn rehearse_move_in(&mut self, etcd: &Service, request: &Request) -> Result<()> {
         self.attempt(|rehearsal| require_data_in_use(rehearsal.host, Server::Etcd));
         self.note_what_is_dropped(etcd);
+        self.check_proxies(etcd);
         if self.host.route != Route::OwnUnits {
             self.check_shared_data_directory(etcd);
         }
@@ -42,6 +43,8 @@ impl Rehearsal<'_> {
                 self.try_out_metastore(&metastore)
             }
             Route::EtcdUnit => {
+                self.attempt(|_rehearsal| purge::require_safe_directory(etcd));
+                self.attempt(|_rehearsal| systemd::require_replaceable_command());
                 self.check_listed_members(etcd);
                 // Core will run in this unit, so etcd's service is also metastore's.
                 self.try_out_metastore(etcd)
@@ -71,6 +74,26 @@ impl Rehearsal<'_> {
         let converted = self.convert_a_snapshot(metastore);
         // The temporary files are removed even if the conversion has failed.
         files::remove_scratch(&metastore.data).and(converted)
+    }
+
+    /// Checks that the members do not depend on a proxy that only etcd can use.
+    fn check_proxies(&mut self, etcd: &Service) {
+        if self.record.sources.len() < 2 {
+            return;
+        }
+        let urls = self.record.sources.iter().flat_map(|member| &member.peer_urls);
+        let proxied: Vec<_> = urls.filter(|url| has_http_proxy(url, etcd)).cloned().collect();
+        if !proxied.is_empty() {
+            self.add_problem(format!(
+                "an HTTP proxy responds at {}, and metastore's members speak gRPC; make it pass \
+                 TCP, which works with etcd too",
+                proxied.join(", ")
+            ));
+        }
+        let variables = ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy"];
+        if let Some(name) = variables.into_iter().find(|name| etcd.has_variable(name)) {
+            self.notes.push(format!("{name}: metastore connects to the other members directly"));
+        }
     }
 
     /// Checks that metastore can take over etcd's data directory.
@@ -136,6 +159,9 @@ impl Rehearsal<'_> {
         if can_copy_settings {
             // The copy sets the value that this check requires, unless the file had another one.
             self.attempt(|_rehearsal| require_existing_state(&metastore));
+        }
+        if let Some(unit) = &metastore.unit {
+            self.attempt(|_rehearsal| unit.require(Server::Metastore));
         }
         self.check_sidecar_address(&metastore)?;
         self.note_change_of_disk(etcd, &metastore);
@@ -228,6 +254,7 @@ impl Rehearsal<'_> {
         programs::output(restore.arg("--data-dir").arg(scratch.join("data")))?;
         let took = words::duration(began.elapsed());
         say(&format!("Converted a snapshot of {} in {took}.", words::bytes(bytes)));
+        self.record.evidence.can_compare_hashes = !evidence::has_bump(&snapshot, bytes)?;
         Ok(())
     }
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use metastore_core::disk::volume::check_space;
 use metastore_messages::words;
+use metastore_settings::Effective;
 
 use super::checks::{require_data_in_use, require_no_export};
 use super::rehearsal::{INITIAL_CLUSTER, Rehearsal};
@@ -12,7 +13,7 @@ use super::request::Request;
 use super::{etcd_data, kubeadm, members};
 use crate::failure::{OnPath, Result, fail};
 use crate::host::manifest::{self, Manifest};
-use crate::host::systemd::DROP_IN;
+use crate::host::systemd::{DROP_IN, ETCD, Unit};
 use crate::host::{Service, files};
 use crate::output::say;
 use crate::rules::{Route, Server};
@@ -24,23 +25,58 @@ impl Rehearsal<'_> {
     pub(super) fn rehearse_move_out(&mut self, request: &Request) -> Result<()> {
         self.attempt(|_rehearsal| require_no_export());
         self.attempt(|rehearsal| require_data_in_use(rehearsal.host, Server::Metastore));
-        let etcd = self.host.service(Server::Etcd)?;
         // `move-out cancel` puts this text back.
         self.record.details.metastore_configuration = match self.host.route {
             Route::OwnUnits => None,
             Route::EtcdUnit => Some(fs::read_to_string(DROP_IN).on("read", DROP_IN)?),
             Route::Kubeadm => Some(Manifest::of(manifest::ETCD)?.text),
         };
+        let etcd = &self.future_etcd(request)?;
         self.record_etcd_members(etcd, request)?;
-        if self.host.route == Route::Kubeadm {
-            kubeadm::prepare_for_etcd(&mut self.record, request.patches.as_deref())?;
-        } else {
-            self.attempt(|rehearsal| rehearsal.check_etcds_unit(etcd));
-        }
+        self.attempt(|rehearsal| rehearsal.check_etcds_settings(etcd));
         let tool = etcd_data::choose_tool(self.host, &self.record.details)?;
         let restored = self.restore_a_snapshot(tool, etcd);
         // The temporary files are removed even if the restore has failed.
         files::remove_scratch(&etcd.data).and(restored)
+    }
+
+    /// Returns the settings with which etcd will start. If etcd takes core's place, they come from
+    /// the unit without the drop-in, or from the manifest that kubeadm will write.
+    fn future_etcd(&mut self, request: &Request) -> Result<Service> {
+        let core = self.host.service(Server::Metastore)?;
+        let etcd = match self.host.route {
+            Route::OwnUnits => return Service::of_unit(ETCD),
+            Route::EtcdUnit => {
+                let mut etcd = Service::of(Unit::etcd_without_drop_in()?)?;
+                etcd.label = format!("{ETCD} without {DROP_IN}");
+                etcd.require_place_of(core, "correct its ExecStart=")?;
+                etcd
+            }
+            Route::Kubeadm => {
+                kubeadm::prepare_for_etcd(&mut self.record, request.patches.as_deref())?;
+                kubeadm::future_etcd(&self.record.details, core)?
+            }
+        };
+        self.note_changed_settings(core, &etcd);
+        Ok(etcd)
+    }
+
+    /// Adds a note with the settings of `core` that `etcd` will not have.
+    fn note_changed_settings(&mut self, core: &Service, etcd: &Service) {
+        let is_changed = |own: &&Effective| {
+            let mut future = etcd.settings.effective.iter();
+            // etcd ignores the settings for its first start, because it has data.
+            own.source.is_given()
+                && !own.variable.name.starts_with(INITIAL_CLUSTER)
+                && !future
+                    .any(|it| it.variable.name == own.variable.name && it.text() == own.text())
+        };
+        let changed = core.settings.effective.iter().filter(is_changed);
+        let names: Vec<_> = changed.map(Effective::name).collect();
+        if !names.is_empty() {
+            let label = &etcd.label;
+            self.notes.push(format!("{label} lacks the current value of {}", names.join(", ")));
+        }
     }
 
     /// Records the members of the new etcd cluster. The operator may list them with this command's
@@ -60,8 +96,8 @@ impl Rehearsal<'_> {
         Ok(())
     }
 
-    /// Checks that the settings in etcd's unit let it start as a member of the new cluster.
-    fn check_etcds_unit(&mut self, etcd: &Service) -> Result<()> {
+    /// Checks that the settings of `etcd` let it start as a member of the new cluster.
+    fn check_etcds_settings(&mut self, etcd: &Service) -> Result<()> {
         let targets = self.record.targets.clone();
         self.add_problems(etcd_data::obstacles(etcd, &targets));
         let Some(own) = members::named(&targets, &self.record.target_name) else {
@@ -102,14 +138,16 @@ impl Rehearsal<'_> {
         // The temporary files are removed before the free space is measured below.
         files::remove_scratch(&etcd.data)?;
         say(&format!("Restored a snapshot of {} with {tool}.", words::bytes(bytes)));
+        self.record.evidence.can_compare_hashes = !client.may_hash_a_bump()?;
         let quota = match etcd.settings.store.quota_backend_bytes {
             0 => ETCD_DEFAULT_QUOTA,
             quota => quota,
         };
         if u64::try_from(quota).is_ok_and(|quota| bytes > quota) {
-            self.add_problem(
-                "etcd would refuse writes; raise its --quota-backend-bytes above that size",
-            );
+            self.add_problem(format!(
+                "etcd would refuse writes; raise --quota-backend-bytes in {} above that size",
+                etcd.label
+            ));
         }
         // The export writes its file to `/var/lib`, and may also copy the store there.
         Ok(check_space(Path::new("/var/lib"), bytes.saturating_mul(2))?)

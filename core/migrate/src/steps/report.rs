@@ -3,6 +3,7 @@
 use crate::output::{advice_line, explained, say};
 use crate::rules::{
     Advice, Direction, Facts, Hosts, Order, Record, Route, Seen, Server, Stage, Step, advice,
+    two_stores,
 };
 
 /// Prints the state of this host's servers, and of the migration.
@@ -37,6 +38,7 @@ fn say_progress(record: &Record, facts: &Facts) {
         Stage::Converting => "has begun to convert the data".to_owned(),
         Stage::Converted => "has converted the data".to_owned(),
         Stage::Switching => format!("has begun to switch to {target}"),
+        Stage::Started if record.is_adopted => "was not moved by this program".to_owned(),
         Stage::Started => format!("has switched to {target}"),
     };
     say(&format!("The migration is from {source} to {target}, with metastore in {place}."));
@@ -55,7 +57,8 @@ fn say_progress(record: &Record, facts: &Facts) {
     }
 }
 
-/// Prints the commands that can run next, or why there is none.
+/// Prints the commands that can run next, or why there is none. If the facts await a verification,
+/// it must have succeeded.
 pub(super) fn say_what_is_next(facts: &Facts) {
     let Some(record) = &facts.record else {
         if facts.etcd.runs {
@@ -74,6 +77,10 @@ pub(super) fn say_what_is_next(facts: &Facts) {
         Ok(next) if next.is_empty() && record.stage == Stage::Idle => {
             say(&format!("{} runs on every member. You can begin again.", direction.source()));
             say(&advice_line(&Advice::run(Step::Prepare(direction), Hosts::All), Some(record)));
+        }
+        Ok(next) if next.is_empty() && record.is_adopted => {
+            say("metastore runs on every member. Without a record of a move, it is not verified.");
+            two_stores(facts).into_iter().for_each(say);
         }
         Ok(next) if next.is_empty() => {
             say(&format!(

@@ -18,7 +18,7 @@ pub(crate) struct Request {
     pub patches: Option<PathBuf>,
     /// The members that count as stopped if they cannot be checked.
     pub assumed_stopped: Vec<String>,
-    /// An undo continues even though metastore has served clients, whose writes etcd will then
-    /// lack.
+    /// An undo or a cancellation continues even though the new server has served clients, whose
+    /// writes the old one will then lack.
     pub discards_writes: bool,
 }

@@ -8,15 +8,22 @@ use super::gather::{add_facts_for_undo, add_remote_facts, local_facts};
 use super::perform::Performer;
 use super::report::{say_status, say_what_is_next};
 use super::request::Request;
+use super::verify;
 use crate::failure::{Result, fail};
+use crate::host::programs::Progress;
 use crate::host::{Host, records, systemd};
-use crate::output::say;
-use crate::rules::{Facts, Record, Route, Server, Step, decide, pending_step};
+use crate::output::{explained, say};
+use crate::rules::{
+    Action, Facts, Record, Route, Server, Step, awaits_verification, decide, pending_step,
+};
 
 pub(crate) fn run(request: &Request) -> Result<()> {
     let stored_record = load_record(request.step)?;
     reload_units_after_interruption(stored_record.as_ref())?;
     let mut host = Host::detect(stored_record.as_ref());
+    if request.step != Step::UndoStop {
+        host.units().into_iter().try_for_each(systemd::reload_changed_block)?;
+    }
     let facts = facts_for(request, &host, stored_record)?;
     let requests_systemd = request.route.is_some_and(|route| route != Route::Kubeadm);
     if requests_systemd && host.route == Route::Kubeadm {
@@ -24,6 +31,7 @@ pub(crate) fn run(request: &Request) -> Result<()> {
     }
 
     let actions = decide(request.step, &facts)?;
+    let is_verified = actions.contains(&Action::Verify);
     if actions.is_empty() {
         say(&format!("`{}` has nothing to do on this host.", request.step.command()));
     } else {
@@ -41,11 +49,37 @@ pub(crate) fn run(request: &Request) -> Result<()> {
     if request.step == Step::UndoStop {
         say("When all members of metastore are stopped, run `metastore-migrate undo start`.");
     }
-    match current_facts() {
-        Ok(facts) => say_what_is_next(&facts),
+    conclude(request.step, is_verified)
+}
+
+/// Says what to run after `step`. If the step has left the new server running on all members, it
+/// fails unless that server has the data that was moved.
+fn conclude(step: Step, is_verified: bool) -> Result<()> {
+    let is_start = matches!(step, Step::Start(_));
+    let facts = match current_facts() {
+        Ok(facts) => facts,
+        Err(refusal) if is_start => return Err(refusal),
         Err(refusal) => {
             say(&format!("The step is done, but the next one is unknown: {}", refusal.reason));
+            return Ok(());
         }
+    };
+    if is_verified || !awaits_verification(&facts) {
+        say_what_is_next(&facts);
+    } else if is_start {
+        verify::wait()?;
+        say_what_is_next(&facts);
+    } else {
+        say_what_is_next_if_verified(&facts)?;
+    }
+    Ok(())
+}
+
+/// Makes one attempt to verify the store, and fails only if it is not the one that was moved.
+fn say_what_is_next_if_verified(facts: &Facts) -> Result<()> {
+    match verify::attempt()? {
+        Progress::Done => say_what_is_next(facts),
+        Progress::Waiting(cause) => say(&format!("The store cannot be verified yet: {cause}")),
     }
     Ok(())
 }
@@ -118,6 +152,10 @@ fn current_facts() -> Result<Facts> {
 pub(crate) fn status() -> Result<()> {
     let facts = current_facts()?;
     say_status(&facts);
-    say_what_is_next(&facts);
+    if !awaits_verification(&facts) {
+        say_what_is_next(&facts);
+    } else if let Err(refusal) = say_what_is_next_if_verified(&facts) {
+        say(&explained(&refusal, facts.record.as_ref()));
+    }
     Ok(())
 }

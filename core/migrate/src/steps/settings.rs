@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 
 use metastore_messages::words::counted;
-use metastore_settings::{Effective, ValueSource};
+use metastore_settings::{Effective, ValueSource, quoted_value};
 
 use crate::failure::{OnPath, Result, fail};
 use crate::host::programs::{self, output_of};
@@ -75,10 +75,8 @@ pub(super) fn copy(etcd: &Service, metastore: &Service, of_cluster: Values) -> R
         of_cluster.into_iter().filter(|(name, value)| of_metastore.get(name) != Some(value));
     let mut added: Values = of_etcd.into_iter().chain(overrides).collect();
 
-    // Each value is written on one line in single quotes, so it can contain neither a quote nor a
-    // line break.
-    if let Some((name, _value)) = added.iter().find(|(_name, value)| value.contains(['\'', '\n'])) {
-        fail!("cannot copy {name}; add it to {SETTINGS_FILE}");
+    if let Some((name, _value)) = added.iter().find(|(_name, value)| value.contains(['\r', '\n'])) {
+        fail!("cannot copy {name}, because it has a line break; add it to {SETTINGS_FILE}");
     }
     if added.is_empty() {
         return Ok(());
@@ -106,7 +104,7 @@ fn with_values(old: &str, added: &Values) -> String {
         text.push('\n');
     }
     text.push_str("\n# From etcd.service.\n");
-    text.extend(added.iter().map(|(name, value)| format!("{name}='{value}'\n")));
+    text.extend(added.iter().map(|(name, value)| format!("{name}={}\n", quoted_value(value))));
     text
 }
 

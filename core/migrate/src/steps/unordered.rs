@@ -8,9 +8,7 @@
 use std::fs;
 use std::path::Path;
 
-use metastore_messages::data_dir::Name;
-
-use super::checks::{lacks_store, require_no_errors};
+use super::checks::{lacks_store, require_newer_than_log, require_no_errors};
 use super::{etcd_data, members};
 use crate::failure::{OnPath, Result, fail};
 use crate::host::systemd::{self, CORE, ETCD, Unit};
@@ -32,7 +30,7 @@ fn systemd_host(route: Route) -> Host {
 /// that the route requires.
 fn checked_etcd_service(host: &Host) -> Result<&Service> {
     let etcd = host.service(Server::Etcd)?;
-    let runs_core = etcd.unit.as_ref().is_some_and(|unit| unit.program.ends_with("metastore-core"));
+    let runs_core = etcd.unit.as_ref().is_some_and(|unit| unit.server() == Some(Server::Metastore));
     match (host.route, runs_core) {
         (Route::EtcdUnit, false) => {
             fail!("{ETCD} does not run metastore-core; its drop-in is missing")
@@ -83,6 +81,10 @@ pub(crate) fn restore(route: Route, list: &str, file: &Path) -> Result<()> {
 
     let etcd = host.service(Server::Etcd)?;
     etcd_data::restore(tool, file, etcd, &new_members)?;
+    if route == Route::OwnUnits {
+        // A dependency could still start the disabled unit.
+        host.stop(Server::Metastore)?;
+    }
     // etcd may be running, because Debian starts an empty etcd when its package is installed.
     systemd::systemctl(&["stop", ETCD])?;
     let previous_data = etcd_data::install(etcd)?;
@@ -115,17 +117,4 @@ fn require_final_snapshot(route: Route, file: &Path, metastore: &Service) -> Res
         fail!("{core_unit} is running; stop it, and export the leader again");
     }
     require_newer_than_log(file, metastore)
-}
-
-/// Fails if metastore has written its Raft log after `file` was written, because the snapshot may
-/// then lack writes.
-fn require_newer_than_log(file: &Path, metastore: &Service) -> Result<()> {
-    let written = file.metadata().and_then(|metadata| metadata.modified()).on("read", file)?;
-    let log = files::tree(&metastore.data.join(Name::Log))?;
-    let is_newer = |entry: &fs::Metadata| entry.modified().is_ok_and(|time| time > written);
-    if log.iter().any(|entry| entry.is_file() && is_newer(entry)) {
-        let file = file.display();
-        fail!("metastore has run on this host since {file} was written; export the leader again");
-    }
-    Ok(())
 }

@@ -9,6 +9,8 @@
 //! quorum runs. Each write reaches only a quorum, and if possible not the *converter*, the member
 //! whose data is converted. Converting outdated data therefore fails an assertion.
 
+mod operator;
+
 use super::order::quorum;
 use super::*;
 
@@ -23,6 +25,8 @@ type Data = Option<u32>;
 struct Store {
     runs: bool,
     /// Whether a reboot starts the server.
+    is_enabled: bool,
+    /// Whether anything else can start it, such as a dependency.
     may_start: bool,
     writes: Data,
 }
@@ -37,6 +41,8 @@ struct Host {
     has_metastore_served: bool,
     /// Whether etcd has stored a write since a move out restored its data.
     has_restored_etcd_served: bool,
+    /// The server that a move has stopped, and whether it has run since.
+    stopped: Option<(Server, bool)>,
     /// metastore's data after a switch to etcd.
     set_aside: Data,
     /// The snapshot file of a move out.
@@ -67,6 +73,17 @@ impl Host {
         self.etcd.runs && self.set_aside.is_none()
     }
 
+    /// Starts `server`, unless the other one has the ports.
+    fn launch(&mut self, server: Server) {
+        if self.seen() != Seen::Stopped {
+            return;
+        }
+        self.store_mut(server).runs = true;
+        if self.stopped == Some((server, false)) {
+            self.stopped = Some((server, true));
+        }
+    }
+
     /// What another host finds at this host's port.
     fn seen(&self) -> Seen {
         let running = SERVERS.into_iter().find(|server| self.store(*server).runs);
@@ -84,6 +101,9 @@ pub(super) struct Cluster {
     acknowledged: u32,
     /// The members that the operator names with `--assume-stopped`.
     assumed_stopped: Vec<String>,
+    /// A stop only disables metastore's own unit, and nothing notices if that runs again. The tests
+    /// set this to show that they find the resulting faults.
+    pub only_disables: bool,
     /// What has happened, for the message of a failed test.
     pub history: Vec<String>,
 }
@@ -98,14 +118,16 @@ fn index(name: &str) -> usize {
 
 impl Cluster {
     pub(super) fn of_etcd(route: Route, size: usize) -> Self {
-        let etcd = Store { runs: true, may_start: true, writes: Some(0) };
-        let host = Host { etcd, runs_api_server: true, ..Host::default() };
+        let etcd = Store { runs: true, is_enabled: true, may_start: true, writes: Some(0) };
+        let metastore = Store { may_start: route == Route::OwnUnits, ..Store::default() };
+        let host = Host { etcd, metastore, runs_api_server: true, ..Host::default() };
         Self {
             route,
             hosts: vec![host; size],
             has_formed: false,
             acknowledged: 0,
             assumed_stopped: Vec::new(),
+            only_disables: false,
             history: Vec::new(),
         }
     }
@@ -130,6 +152,16 @@ impl Cluster {
 
     fn running(&self, server: Server) -> Vec<usize> {
         (0..self.size()).filter(|host| self.hosts[*host].store(server).runs).collect()
+    }
+
+    /// The hosts on which a move has stopped the old server, and has not yet switched to the new
+    /// one.
+    pub(super) fn stopped_hosts(&self) -> Vec<usize> {
+        let is_stopped =
+            |record: &Record| (Stage::Stopped..Stage::Switching).contains(&record.stage);
+        (0..self.size())
+            .filter(|host| self.hosts[*host].record.as_ref().is_some_and(is_stopped))
+            .collect()
     }
 
     fn serves(&self, server: Server) -> bool {
@@ -163,7 +195,11 @@ impl Cluster {
                 continue;
             }
             let history = self.history.join("\n");
-            assert_eq!(self.newest(server), Some(self.acknowledged), "{server}:\n{history}");
+            assert_eq!(
+                self.newest(server),
+                Some(self.acknowledged),
+                "{server} lacks an acknowledged write:\n{history}"
+            );
             self.acknowledged += 1;
             let mut running = self.running(server);
             // Sort the converter last, so that it misses the write if the others form a quorum.
@@ -215,9 +251,9 @@ impl Cluster {
             record.is_halted = false;
         }
         let own = &self.hosts[host];
-        let local = |Store { runs, may_start, writes }| Local {
+        let local = |Store { runs, is_enabled, may_start, writes }| Local {
             runs,
-            may_start,
+            may_start: if self.only_disables { is_enabled } else { may_start },
             has_data: writes.is_some(),
         };
         let mut facts = Facts {
@@ -228,7 +264,11 @@ impl Cluster {
             has_metastore_served: own.has_metastore_served,
             has_unfinished_join: false,
             has_etcd_served: own.has_restored_etcd_served,
+            has_source_changed: own.stopped.is_some_and(|(_server, has_run)| has_run)
+                && own.record.as_ref().is_some_and(Record::is_in_outage)
+                && !self.only_disables,
             is_undone_elsewhere: Some(self.hosts.iter().any(Host::runs_old_etcd)),
+            added: Vec::new(),
             has_export: own.export.is_some(),
             sources: self.others(host),
             targets: self.others(host),
@@ -256,6 +296,8 @@ impl Cluster {
             target_name: name(host),
             targets: self.members(),
             details: Details::default(),
+            evidence: Evidence::default(),
+            is_adopted: false,
         }
     }
 
@@ -272,12 +314,18 @@ impl Cluster {
             }
             Action::Rehearse(direction) => self.rehearse(host, direction)?,
             Action::Stop(server) => {
+                let may_start = self.only_disables
+                    && (self.route, server) == (Route::OwnUnits, Server::Metastore);
                 *own.store_mut(server) =
-                    Store { runs: false, may_start: false, ..own.store(server) };
+                    Store { runs: false, is_enabled: false, may_start, ..own.store(server) };
+            }
+            Action::NoteStoppedData => {
+                own.stopped = own.record.as_ref().map(|record| (record.direction.source(), false));
             }
             Action::Start(server) => {
                 assert!([Seen::Stopped, Seen::Runs(server)].contains(&own.seen()), "both servers");
-                *own.store_mut(server) = Store { runs: true, may_start: true, ..own.store(server) };
+                *own.store_mut(server) =
+                    Store { runs: true, is_enabled: true, may_start: true, ..own.store(server) };
             }
             Action::Convert(Direction::In) => {
                 // If the step is repeated, the data that metastore already has is kept.
@@ -294,7 +342,12 @@ impl Cluster {
                 self.hosts[host].restored = export;
             }
             Action::SetExportAside => own.export = None,
-            Action::CheckDirectory(_) | Action::Switch(Direction::In) => {}
+            Action::CheckDirectory(_)
+            | Action::NoteContents
+            | Action::NoteLocalContents
+            | Action::CheckMovedData
+            | Action::Verify
+            | Action::Switch(Direction::In) => {}
             Action::Switch(Direction::Out) => {
                 own.etcd.writes = own.restored.take();
                 // If metastore's data was already set aside, it stays there.
@@ -333,6 +386,7 @@ impl Cluster {
         }
         self.hosts[host].record = Some(self.new_record(host, direction, Stage::Prepared));
         self.hosts[host].export = None;
+        self.hosts[host].stopped = None;
         Ok(())
     }
 
@@ -386,81 +440,35 @@ impl Cluster {
         self.stop_by_hand(host);
         self.history.push(format!("{}: booted", name(host)));
         for server in SERVERS {
-            self.hosts[host].store_mut(server).runs = self.hosts[host].store(server).may_start;
+            if self.hosts[host].store(server).is_enabled {
+                self.hosts[host].launch(server);
+            }
         }
+        self.let_clients_write();
+    }
+
+    /// A dependency or `systemctl start` starts each server that is not blocked. A metastore
+    /// without data stays down, because its settings forbid a new cluster.
+    pub(super) fn start_what_is_not_blocked(&mut self, host: usize) {
+        self.history.push(format!("{}: started what is not blocked", name(host)));
+        for server in SERVERS {
+            let store = self.hosts[host].store(server);
+            if store.may_start && (store.is_enabled || store.writes.is_some()) {
+                self.hosts[host].launch(server);
+            }
+        }
+        self.let_clients_write();
+    }
+
+    /// The operator removes what blocks `server`, and starts it.
+    pub(super) fn force_start(&mut self, host: usize, server: Server) {
+        self.history.push(format!("{}: {server} was forced to start", name(host)));
+        self.hosts[host].store_mut(server).may_start = true;
+        self.hosts[host].launch(server);
         self.let_clients_write();
     }
 
     pub(super) fn copy_export(&mut self, from: usize, to: usize) {
         self.hosts[to].export = self.hosts[from].export;
-    }
-
-    /// What `metastore-migrate status` advises. The operator wants to move in `direction`.
-    fn status(&mut self, host: usize, direction: Direction) -> Vec<Advice> {
-        let begin = vec![Advice::run(Step::Prepare(direction), Hosts::All)];
-        // Only the record is needed, so a step is chosen that makes no linearizable read.
-        let Some(record) = self.facts(host, Step::UndoStop).record else { return begin };
-        match advice(&record, &self.facts(host, pending_step(&record))) {
-            Ok(next) if next.is_empty() && !self.is_complete(direction) => begin,
-            Ok(next) => next,
-            Err(refusal) => self.advice_of(refusal),
-        }
-    }
-
-    /// What the operator does after a refusal. Asserts that the refusal names a next step.
-    fn advice_of(&self, refusal: Refusal) -> Vec<Advice> {
-        // An undo on a host without etcd's data is refused without a next step, because the host
-        // may have been added after the move in. The model adds no hosts, so its operator runs the
-        // command that the text offers for the other case.
-        if refusal.reason.contains("without it, run `metastore-migrate move-out cancel`") {
-            return vec![Advice::run(Step::Cancel, Hosts::This)];
-        }
-        assert!(!refusal.next.is_empty(), "{refusal:?}:\n{}", self.history.join("\n"));
-        refusal.next
-    }
-
-    pub(super) fn is_complete(&self, direction: Direction) -> bool {
-        let has_finished = |host: &Host| host.runs_api_server || self.route != Route::Kubeadm;
-        self.running(direction.target()).len() == self.size() && self.hosts.iter().all(has_finished)
-    }
-
-    /// Acts as an operator who runs `status` on `host`, and then always follows the advice in the
-    /// program's last message. Asserts that this completes the move in `direction`.
-    pub(super) fn follow_messages(&mut self, mut host: usize, direction: Direction) {
-        /// After this many messages, the advice is assumed to lead in a circle.
-        const MESSAGES_MAX: usize = 80;
-
-        let mut next = self.status(host, direction);
-        for _message in 0..MESSAGES_MAX {
-            if next.is_empty() {
-                assert!(self.is_complete(direction), "{}", self.history.join("\n"));
-                return self.let_clients_write();
-            }
-            next = match self.follow(&next, &mut host) {
-                Ok(()) => self.status(host, direction),
-                Err(refusal) => self.advice_of(refusal),
-            };
-        }
-        unreachable!("the messages lead in a circle:\n{}", self.history.join("\n"));
-    }
-
-    /// Carries out the advice, and sets `host` to the host on which the last command ran.
-    fn follow(&mut self, next: &[Advice], host: &mut usize) -> Result<(), Refusal> {
-        let here = *host;
-        for Advice { hosts, task } in next {
-            let chosen = match hosts {
-                Hosts::This => vec![here],
-                Hosts::All => (0..self.size()).collect(),
-                Hosts::Named(names) => names.iter().map(|name| index(name)).collect(),
-            };
-            for each in chosen {
-                *host = each;
-                match task {
-                    Task::Run(step) => drop(self.run(each, *step, usize::MAX)?),
-                    Task::CopyExport(from) => self.copy_export(index(from), each),
-                }
-            }
-        }
-        Ok(())
     }
 }

@@ -62,12 +62,13 @@ def test_no_drop_in_of_the_operator_outranks_those_of_the_move(stage: Stage) -> 
 
     # Only core gets the new directory.
     member.run(f"systemctl stop etcd; cp -a {ETCD_DIR} /srv/moved")
-    member.run(f"sed -i 's|--max-txn-ops=500|--data-dir=/srv/moved|' {DROP_IN_FILE}")
+    moved = "Environment=ETCD_DATA_DIR=/srv/moved"
+    member.run(f"sed -i 's|=500|=600|' {DROP_IN_FILE}; echo {moved} >>{DROP_IN_FILE}")
     member.run("systemctl daemon-reload; systemctl start etcd")
     write(members, "b")
     hands.is_refused(member.host, TO_ETCD.prepare, f"in {ETCD_DIR}, but core runs the member host-a in /srv/moved")
-    put_drop_in(member, "10-override.conf", OVERRIDE.replace("--max-txn-ops=500", "--data-dir /srv/moved"))
-    assert "lacks the current value" not in move(members, TO_ETCD)
+    put_drop_in(member, "10-override.conf", OVERRIDE + moved)
+    assert "lacks the current value of --max-txn-ops\n" in move(members, TO_ETCD)
 
 
 def test_variables_may_have_any_characters_and_are_not_printed(stage: Stage) -> None:

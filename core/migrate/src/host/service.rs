@@ -39,6 +39,16 @@ impl Invocation {
             directory: std::env::current_dir().unwrap_or_else(|_gone| "/".into()),
         }
     }
+
+    /// Removes the values of the variables from findings. Any of them may be a secret.
+    fn hide_values(&self, errors: &mut [Finding], warnings: &mut [Finding]) {
+        for finding in errors.iter_mut().chain(warnings) {
+            let name = finding.written_as.as_ref().unwrap_or(&finding.variable);
+            if self.variables.iter().any(|(variable, _value)| variable == name.as_str()) {
+                finding.value = None;
+            }
+        }
+    }
 }
 
 /// What `metastore-core validate` finds.
@@ -117,8 +127,9 @@ impl Service {
             vars: invocation.variables.clone(),
             lines: None,
         };
-        let Review { settings, errors, warnings } =
+        let Review { settings, mut errors, mut warnings } =
             input.review(|path| read_file(&invocation.directory.join(path)));
+        invocation.hide_values(&mut errors, &mut warnings);
         let affects_data_dir = |error: &&Finding| {
             ["METASTORE_CONFIG_FILE", "METASTORE_ENV_FILE", DATA_DIR]
                 .iter()
@@ -201,10 +212,11 @@ impl Service {
         // The exit code is ignored, because errors about the data are expected before the
         // migration. Only a missing report is a failure.
         let ended = command.output().on("run", "metastore-core")?;
-        let Ok(validation) = serde_json::from_slice(&ended.stdout) else {
+        let Ok(mut validation) = serde_json::from_slice::<Validation>(&ended.stdout) else {
             let errors = String::from_utf8_lossy(&ended.stderr);
             fail!("core does not run in {} ({}): {}", self.label, ended.status, errors.trim());
         };
+        self.invocation.hide_values(&mut validation.errors, &mut validation.warnings);
         Ok(validation)
     }
 

@@ -7,6 +7,7 @@ use std::process::Command;
 
 use metastore_settings::BLOCKING_DROP_IN;
 pub(crate) use metastore_settings::ETCD_DROP_IN as DROP_IN;
+use tempfile::NamedTempFile;
 
 use super::programs::{self, output_of};
 use super::{files, unit_files};
@@ -18,6 +19,16 @@ pub(crate) const CORE: &str = "metastore-core.service";
 pub(crate) const SIDECAR: &str = "metastore-sidecar.service";
 /// systemd loads a new unit from this directory on demand, and a reboot empties it.
 const RUNTIME_UNITS: &str = "/run/systemd/system";
+/// The directives that determine a unit's program, and the settings that it reads.
+const INVOCATION: [&str; 7] = [
+    "ExecStart",
+    "User",
+    "WorkingDirectory",
+    "Environment",
+    "EnvironmentFile",
+    "PassEnvironment",
+    "UnsetEnvironment",
+];
 
 pub(crate) fn systemctl(arguments: &[&str]) -> Result<()> {
     output_of("systemctl", arguments).map(drop)
@@ -162,6 +173,10 @@ pub(crate) struct Unit {
     /// The arguments of `ExecStart=`, with their variables not yet expanded.
     pub arguments: Vec<String>,
     pub user: String,
+    /// The unit in which systemd has the command, the user and the variables. It differs from
+    /// `name` if that unit does not have them yet.
+    loaded_as: String,
+    _temporary_file: Option<NamedTempFile>,
 }
 
 impl Unit {
@@ -174,43 +189,47 @@ impl Unit {
             fail!("{name} has changed; run systemctl daemon-reload");
         }
 
-        Self::with_command_of(name, name)
+        Self::loaded(name, None)
     }
 
-    /// The unit `name`, with the `ExecStart=` of the unit `other`.
-    fn with_command_of(name: &'static str, other: &str) -> Result<Self> {
+    /// The unit `name`, or what it will be if `file` is a temporary unit that describes that.
+    fn loaded(name: &'static str, file: Option<NamedTempFile>) -> Result<Self> {
+        let other = file.as_ref().and_then(|file| file.path().file_name()?.to_str());
+        let loaded_as = other.unwrap_or(name).to_owned();
         // The strings are the path of the program, `argv[0]`, and then the arguments.
-        let mut words = strings(other, "Service", "ExecStart")?.into_iter();
+        let mut words = strings(&loaded_as, "Service", "ExecStart")?.into_iter();
         let configured = words.next().unwrap_or_default();
         let Ok(program) = programs::find(&configured) else {
             fail!("{name} runs {configured}, which is missing; install it");
         };
 
-        let user = property(name, "User")?;
+        let user = property(&loaded_as, "User")?;
         let user = if user.is_empty() { "root".to_owned() } else { user };
         if output_of("id", &[&user]).is_err() {
             fail!("{name} runs as the user {user}, who does not exist; reinstall its package");
         }
-        Ok(Self { name, program, arguments: words.skip(1).collect(), user })
+        let arguments = words.skip(1).collect();
+        Ok(Self { name, program, arguments, user, loaded_as, _temporary_file: file })
     }
 
     /// `etcd.service` as it will be once [`DROP_IN`] is removed.
     pub(crate) fn etcd_without_drop_in() -> Result<Self> {
         let mut paths = vec![PathBuf::from(property(ETCD, "FragmentPath")?)];
         paths.extend(drop_ins(ETCD)?.into_iter().filter(|path| path != Path::new(DROP_IN)));
-        let mut line = String::new();
+        let mut text = "[Service]\n".to_owned();
         for path in paths {
-            let last =
-                directives_of(&path)?.into_iter().rfind(|(name, _value)| name == "ExecStart");
-            line = last.map_or(line, |(_name, value)| value);
+            for (name, value) in directives_of(&path)? {
+                if INVOCATION.contains(&name.as_str()) {
+                    text += &format!("{name}={}\n", unit_files::with_name(&value, ETCD));
+                }
+            }
         }
-        // systemd itself parses the line, in a temporary unit that is never started.
+        // systemd itself merges and parses the lines, in a temporary unit that is never started.
         let mut builder = tempfile::Builder::new();
         builder.prefix("metastore-migrate-").suffix(".service");
         let mut file = builder.tempfile_in(RUNTIME_UNITS).on("write to", RUNTIME_UNITS)?;
-        let text = format!("[Service]\nExecStart={}\n", unit_files::with_name(&line, ETCD));
         file.write_all(text.as_bytes()).on("write to", RUNTIME_UNITS)?;
-        Self::with_command_of(ETCD, &file.path().file_name().unwrap_or_default().to_string_lossy())
+        Self::loaded(ETCD, Some(file))
     }
 
     /// The server that the unit runs, or `None` for another program.
@@ -238,18 +257,18 @@ impl Unit {
     /// Builds a command that runs `program` with this unit's user, variables and working directory.
     pub(crate) fn command(&self, program: &Path, restrictions: Sandbox) -> Result<Command> {
         let mut properties = Vec::new();
-        let directory = property(self.name, "WorkingDirectory")?;
+        let directory = property(&self.loaded_as, "WorkingDirectory")?;
         if !directory.is_empty() {
             // `systemctl show` marks an optional directory with `!`, but the directive uses `-`.
             properties.push(format!("WorkingDirectory={}", directory.replacen('!', "-", 1)));
         }
-        for line in property(self.name, "EnvironmentFiles")?.lines() {
+        for line in property(&self.loaded_as, "EnvironmentFiles")?.lines() {
             let Some((file, rest)) = line.rsplit_once(" (ignore_errors=") else { continue };
             let optional = if rest.starts_with("yes") { "-" } else { "" };
             properties.push(format!("EnvironmentFile={optional}{file}"));
         }
         for name in ["PassEnvironment", "UnsetEnvironment"] {
-            let words = strings(self.name, "Service", name)?;
+            let words = strings(&self.loaded_as, "Service", name)?;
             properties.extend(words.iter().map(|it| format!("{name}={}", unit_files::quoted(it))));
         }
         if restrictions == Sandbox::OfUnit {
@@ -261,7 +280,7 @@ impl Unit {
         command.args(["--collect", "--uid", &self.user]);
         command.args(properties.iter().map(|property| format!("--property={property}")));
         // Unlike the property `Environment=`, this option does not parse the value.
-        let variables = strings(self.name, "Service", "Environment")?;
+        let variables = strings(&self.loaded_as, "Service", "Environment")?;
         command.args(variables.iter().map(|variable| format!("--setenv={variable}")));
         command.arg(program);
         Ok(command)

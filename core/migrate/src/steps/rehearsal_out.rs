@@ -49,7 +49,7 @@ impl Rehearsal<'_> {
             Route::EtcdUnit => {
                 let mut etcd = Service::of(Unit::etcd_without_drop_in()?)?;
                 etcd.label = format!("{ETCD} without {DROP_IN}");
-                etcd.require_place_of(core, "correct its ExecStart=")?;
+                etcd.require_place_of(core, "give that unit the same settings")?;
                 etcd
             }
             Route::Kubeadm => {

@@ -1,5 +1,6 @@
 """Core in kubeadm's static Pod, as kubeadm.md describes."""
 
+import dataclasses
 import json
 
 import pytest
@@ -155,7 +156,9 @@ def test_kubeadm_starts_no_api_server_on_other_data(stage: Stage) -> None:
     refuse_other_data("/root/old")
     hands.run(CANCEL_DISCARDING + "\n" + START_API_SERVER)
     cluster.check_members(is_core=True)
-    move(cluster, TO_ETCD)
+    first.run("sed -i s/4096/3000000000/ /root/patches/etcd.json")
+    move(cluster, dataclasses.replace(TO_ETCD, prepare=f"{TO_ETCD.prepare.strip()} --patches /root/patches"))
+    first.run("grep quota-backend-bytes=3000000000 /etc/kubernetes/manifests/etcd.yaml")
     cluster.check_members(is_core=False)
     cluster.kubectl("get configmaps after-the-edit in-core")
 

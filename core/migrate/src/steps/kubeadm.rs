@@ -9,7 +9,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::members;
 use crate::failure::{OnPath, Result, fail};
@@ -17,7 +17,12 @@ use crate::host::manifest::{self, ETCD, ETCD_BEFORE, Manifest};
 use crate::host::pods::{self, kubectl};
 use crate::host::programs::{self, output, output_with_input};
 use crate::host::{Host, Service, files};
-use crate::rules::{Details, Hosts, Record, Server, Step};
+use crate::rules::{Details, Hosts, RECORD_FILE, Record, Server, Step};
+
+/// The arguments with which kubeadm writes etcd's manifest.
+const ETCD_PHASE: [&str; 4] = ["init", "phase", "etcd", "local"];
+/// Separates the ClusterConfiguration from the InitConfiguration in the saved configuration.
+const SEPARATOR: &str = "\n---\n";
 
 /// Splits an image into its repository and its tag. kubeadm requires the name `etcd` between them.
 fn image_parts(image: &str) -> Result<(&str, &str)> {
@@ -76,23 +81,14 @@ pub(super) fn regenerate_etcd_manifest(host: &Host, record: &Record) -> Result<(
     }
     future_etcd(&record.details, host.service(Server::Metastore)?)
         .map_err(|refusal| refusal.then(Step::Cancel, Hosts::All))?;
-    run_with_config(etcd_phase(&record.details)?, &record.details).map(drop)
-}
-
-/// The command with which kubeadm writes etcd's manifest.
-fn etcd_phase(details: &Details) -> Result<Command> {
-    let mut command = programs::command("kubeadm", &["init", "phase", "etcd", "local"])?;
-    if let Some(patches) = &details.kubeadm_patches {
-        command.arg("--patches").arg(patches);
-    }
-    Ok(command)
+    run_with_config(programs::command("kubeadm", &ETCD_PHASE)?, &record.details).map(drop)
 }
 
 /// Has kubeadm render etcd's manifest, without changing the node. Returns its settings, and
 /// fails if etcd would not find the data that is restored in the directory of `core`.
 pub(super) fn future_etcd(details: &Details, core: &Service) -> Result<Service> {
     let directory = tempfile::tempdir().on("write to", std::env::temp_dir())?;
-    let mut command = etcd_phase(details)?;
+    let mut command = programs::command("kubeadm", &ETCD_PHASE)?;
     command.arg("--dry-run").env("KUBEADM_INIT_DRYRUN_DIR", directory.path());
     run_with_config(command, details)?;
     // Before release 1.32, kubeadm writes to a new directory in `tmp`.
@@ -120,7 +116,14 @@ pub(super) fn future_etcd(details: &Details, core: &Service) -> Result<Service> 
 /// output.
 fn run_with_config(mut command: Command, details: &Details) -> Result<String> {
     let config = details.kubeadm_config.as_deref().unwrap_or_default();
-    output_with_input(command.args(["--config", "/dev/stdin"]), config)
+    let (cluster, node) = config.rsplit_once(SEPARATOR).unwrap_or_default();
+    let mut node: Map<String, Value> = serde_json::from_str(node).on("read", RECORD_FILE)?;
+    if let Some(directory) = &details.kubeadm_patches {
+        // kubeadm refuses the option `--patches` beside `--config`.
+        node.insert("patches".to_owned(), json!({"directory": directory.to_string_lossy()}));
+    }
+    let config = format!("{cluster}{SEPARATOR}{}\n", Value::Object(node));
+    output_with_input(command.args(["--config", "/dev/stdin"]), &config)
 }
 
 /// Asks kubeadm which image of etcd it uses with the saved configuration.
@@ -203,7 +206,7 @@ pub(super) fn prepare_for_etcd(record: &mut Record, patches: Option<&Path>) -> R
         "nodeRegistration": {"name": record.name},
         "localAPIEndpoint": {"advertiseAddress": address},
     });
-    details.kubeadm_config = Some(format!("{cluster}\n---\n{node}\n"));
+    details.kubeadm_config = Some(format!("{cluster}{SEPARATOR}{node}\n"));
     details.kubeadm_patches =
         patches.map(|path| path.canonicalize().on("read", path)).transpose()?;
     pods::pull(&configured_etcd_image(details)?)

@@ -42,11 +42,11 @@ cp -a /var/lib/etcd /var/lib/edited &&
 sed -i -e 's|/var/lib/etcd|/var/lib/edited|' -e '/--data-dir/a\\    - --quota-backend-bytes=4000000000' etcd.yaml &&
 mv etcd.yaml kube-apiserver.yaml manifests/
 """
-REPLACE_DATA = """
+SWAP = """
 cd /etc/kubernetes
 stop_pod etcd
-mv /var/lib/edited /root/moving && mv {other} /var/lib/edited &&
-mv /root/moving /root/replaced && mv etcd.yaml manifests/
+mv {path} /root/swapping && mv {other} {path} && mv /root/swapping {other} &&
+mv etcd.yaml manifests/
 """
 
 
@@ -125,9 +125,9 @@ def test_kubeadm_starts_no_api_server_on_other_data(stage: Stage) -> None:
     Reader().enter(first, EDIT_DIRECTORY)
     until(lambda: cluster.kubectl("create configmap after-the-edit"), "the API server runs again")
 
-    def refuse_other_data(other: str) -> None:
+    def refuse_other_data(path: str, other: str) -> None:
         """The store is replaced between the last two steps."""
-        Reader().enter(first, REPLACE_DATA.format(other=other))
+        Reader().enter(first, SWAP.format(path=path, other=other))
         done = hands.attempt(first, START_API_SERVER)
         assert done.status == 1 and "does not have the data that was moved" in done.errors, done
         assert COMPLETE not in first.run(f"{PROGRAM} status")
@@ -135,8 +135,8 @@ def test_kubeadm_starts_no_api_server_on_other_data(stage: Stage) -> None:
 
     hands.move(TO_CORE, stop_clients=lambda: hands.run(STOP_API_SERVER))
     first.run("metastore-core restore /var/lib/etcd --data-dir /root/other --bump-revision 0")
-    refuse_other_data("/root/other")
-    Reader().enter(first, REPLACE_DATA.format(other="/root/replaced"))
+    refuse_other_data("/var/lib/edited", "/root/other")
+    Reader().enter(first, SWAP.format(path="/var/lib/edited", other="/root/other"))
     assert COMPLETE in hands.run(START_API_SERVER)
     cluster.kubectl("create configmap in-core")
 
@@ -152,8 +152,7 @@ def test_kubeadm_starts_no_api_server_on_other_data(stage: Stage) -> None:
     prepared = hands.move(TO_ETCD, stop_clients=lambda: hands.run(STOP_API_SERVER))
     assert "lacks the current value of --quota-backend-bytes" in prepared, prepared
 
-    first.run("mkdir /root/old; cp -a /var/lib/etcd/member /var/lib/edited/left.* /root/old")
-    refuse_other_data("/root/old")
+    refuse_other_data("/var/lib/edited/member", "/var/lib/etcd/member")
     hands.run(CANCEL_DISCARDING + "\n" + START_API_SERVER)
     cluster.check_members(is_core=True)
     first.run("sed -i s/4096/3000000000/ /root/patches/etcd.json")

@@ -30,7 +30,8 @@ def begin(members: Members, blocks: Move, steps: int) -> None:
     """Runs the first steps with the released program. It runs the last step only on the converter."""
     hands = operator(members)
     first, converter, last = hands.in_order()
-    hands.run(f"rm -f {EXPORT}")
+    # That program neither writes nor removes this drop-in.
+    hands.run(f"rm -rf {EXPORT} /etc/systemd/system/metastore-core.service.d; systemctl daemon-reload")
     everywhere = [*first, converter, *last]
     plan = [(blocks.prepare, everywhere), (blocks.stop, everywhere), (blocks.convert, [converter])]
     for block, hosts in [*plan, (blocks.start, [converter])][:steps]:

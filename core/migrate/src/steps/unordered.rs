@@ -14,7 +14,7 @@ use crate::failure::{OnPath, Result, fail};
 use crate::host::systemd::{self, CORE, ETCD, Unit};
 use crate::host::{Host, Service, files, programs};
 use crate::output::say;
-use crate::rules::{Details, Member, Route, Server};
+use crate::rules::{Details, Member, Refusal, Route, Server};
 
 /// Data that is no longer used is set aside in `left.*/old`, below the data directory. A restored
 /// snapshot is moved to this directory if etcd had no data to set aside.
@@ -117,4 +117,5 @@ fn require_final_snapshot(route: Route, file: &Path, metastore: &Service) -> Res
         fail!("{core_unit} is running; stop it, and export the leader again");
     }
     require_newer_than_log(file, metastore)
+        .map_err(|refusal| Refusal::new(format!("{}; export the leader again", refusal.reason)))
 }

@@ -223,15 +223,12 @@ impl SourceClient {
     /// The hash at `revision`, or `None` if that is compacted.
     pub async fn hash_at(&self, revision: i64) -> Result<Option<SourceHash>, SourceError> {
         let send = async |channel, request| MaintenanceClient::new(channel).hash_kv(request).await;
-        match self.try_call(LONG_TIMEOUT, pb::HashKvRequest { revision }, send).await? {
-            Ok(pb::HashKvResponse { hash, compact_revision: compacted, .. }) => {
-                Ok(Some(SourceHash { hash, revision, compacted }))
-            }
-            Err(status) if CallFailure::of(&status) == CallFailure::Refused(Refusal::Compacted) => {
-                Ok(None)
-            }
-            Err(status) => Err(self.explain(&status)),
-        }
+        let response = self.read_unless_compacted(pb::HashKvRequest { revision }, send).await?;
+        Ok(response.map(|found| SourceHash {
+            hash: found.hash,
+            revision,
+            compacted: found.compact_revision,
+        }))
     }
 
     /// Whether any key was live at `revision`. A compacted revision has none.
@@ -239,10 +236,19 @@ impl SourceClient {
         let all = pb::RangeRequest { range_end: ANY_KEY, ..self.range_request(ANY_KEY) };
         let request = pb::RangeRequest { revision, count_only: true, ..all };
         let send = async |channel, request| KvClient::new(channel).range(request).await;
-        match self.try_call(LONG_TIMEOUT, request, send).await? {
-            Ok(range) => Ok(range.count > 0),
+        Ok(self.read_unless_compacted(request, send).await?.is_some_and(|range| range.count > 0))
+    }
+
+    /// Makes a call that reads the whole store at a revision. Returns `None` if that is compacted.
+    async fn read_unless_compacted<M: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
+        &self,
+        message: M,
+        send: impl Fn(Channel, Request<M>) -> F,
+    ) -> Result<Option<T>, SourceError> {
+        match self.try_call(LONG_TIMEOUT, message, send).await? {
+            Ok(response) => Ok(Some(response)),
             Err(status) if CallFailure::of(&status) == CallFailure::Refused(Refusal::Compacted) => {
-                Ok(false)
+                Ok(None)
             }
             Err(status) => Err(self.explain(&status)),
         }

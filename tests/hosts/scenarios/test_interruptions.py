@@ -5,10 +5,11 @@ import concurrent.futures
 import pytest
 from framework.waiting import until
 
-from hosts.manual import procedures, steps
+from hosts.manual import procedures
 from hosts.manual.member import removal
 from hosts.manual.migration import EXPORT, PROGRAM, RECORD, Move
 from hosts.manual.moves import (
+    CANCEL,
     TO_ETCD,
     TO_ETCDS_UNIT,
     TO_OWN_UNITS,
@@ -126,9 +127,8 @@ def test_a_move_out_is_cancelled_without_a_lost_converter(stage: Stage) -> None:
     move(members, TO_OWN_UNITS)
     begin_to_move_out(members)
     converter.host.cut_power()
-    cancel = steps.CANCEL.text()
-    hands.is_refused(first.host, cancel, "add --assume-stopped host-b")
-    hands.run(f"{cancel.strip()} --assume-stopped host-b", first.host)
+    hands.is_refused(first.host, CANCEL, "add --assume-stopped host-b")
+    hands.run(f"{CANCEL.strip()} --assume-stopped host-b", first.host)
     last.wait_until_healthy()
     write(members, "without-the-converter")
     converter.host.boot()
@@ -139,7 +139,7 @@ def test_a_move_out_is_cancelled_without_a_lost_converter(stage: Stage) -> None:
     assert "Next, on host-c" in first.run(f"{PROGRAM} status")
     first.run(removal(last.host.name))
     until(lambda: "metastore runs on every member" in first.run(f"{PROGRAM} status"), "the member is forgotten")
-    hands.run(cancel, first.host)
+    hands.run(CANCEL, first.host)
     assert first.run(f"cat {RECORD}") == recorded, "all hosts must agree on the converter"
 
 

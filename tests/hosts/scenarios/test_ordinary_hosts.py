@@ -9,6 +9,7 @@ from hosts.manual.growth import add_member, growing_etcd
 from hosts.manual.member import Member, removal
 from hosts.manual.migration import EXPORT, PROGRAM
 from hosts.manual.moves import (
+    CANCEL,
     TO_ETCD,
     TO_ETCDS_UNIT,
     TO_OWN_UNITS,
@@ -210,7 +211,7 @@ def test_an_undo_waits_for_members_that_were_added(stage: Stage) -> None:
 
     assert "Next" not in second.run(f"{PROGRAM} status"), "no message leads back to the discarded store"
     hands.is_refused(second.host, TO_OWN_UNITS.start, "the move was undone on host-a")
-    hands.is_refused(second.host, steps.CANCEL.text(), "etcd runs on host-a")
+    hands.is_refused(second.host, CANCEL, "etcd runs on host-a")
 
 
 def test_a_member_without_peers_does_not_count_as_stopped(stage: Stage) -> None:

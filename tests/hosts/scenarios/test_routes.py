@@ -6,6 +6,7 @@ from hosts.machine.host import Host
 from hosts.manual import faults, moves, procedures, steps
 from hosts.manual.migration import EXPORT, Move
 from hosts.manual.moves import (
+    CANCEL,
     TO_ETCD,
     TO_ETCDS_UNIT,
     TO_OWN_UNITS,
@@ -129,9 +130,8 @@ def test_a_stop_by_hand_and_a_cancelled_move_lead_back(stage: Stage) -> None:
     hands.run(TO_ETCD.convert, converter.host)
     converter.run(f"cp {EXPORT} /root/stale.db")
     converter.host.send("/root/stale.db", first.host)
-    cancel = steps.CANCEL.text()
-    hands.is_refused(first.host, cancel, "must first start on host-b")
-    hands.run(cancel, converter.host, first.host, last.host)
+    hands.is_refused(first.host, CANCEL, "must first start on host-b")
+    hands.run(CANCEL, converter.host, first.host, last.host)
     write(members, "after-the-cancellation")
     contents = last.contents()
 
@@ -142,7 +142,7 @@ def test_a_stop_by_hand_and_a_cancelled_move_lead_back(stage: Stage) -> None:
     hands.is_refused(first.host, TO_ETCD.start, "is not the file that host-b has exported")
     first.run(f"rm {EXPORT}")
     hands.follow_messages(last.host)
-    hands.is_refused(converter.host, cancel, "may have new writes")
+    hands.is_refused(converter.host, CANCEL, "may have new writes")
     expect(members, ETCD, contents)
 
 

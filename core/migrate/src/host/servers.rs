@@ -169,7 +169,8 @@ impl Host {
         if self.route == Route::EtcdUnit {
             return systemctl(&["stop", unit]);
         }
-        for unit in (unit == CORE).then_some(SIDECAR).into_iter().chain([unit]) {
+        let units: &[&str] = if unit == CORE { &[SIDECAR, CORE] } else { &[ETCD] };
+        for unit in units {
             if systemd::is_loaded(unit)? {
                 systemctl(&["disable", "--now", unit])?;
             }

@@ -188,14 +188,13 @@ impl Service {
 
     /// Builds a command that runs core with this service's user, variables and sandbox.
     pub(crate) fn core(&self) -> Result<Command> {
-        let core = match &self.unit {
-            Some(unit) if unit.server() == Some(Server::Metastore) => unit.program.clone(),
-            _ => programs::find("metastore-core")?,
-        };
+        let installed = || programs::find("metastore-core");
         if let Some(unit) = &self.unit {
+            let runs_core = unit.server() == Some(Server::Metastore);
+            let core = if runs_core { unit.program.clone() } else { installed()? };
             return unit.command(&core, Sandbox::OfUnit);
         }
-        let mut command = Command::new(core);
+        let mut command = Command::new(installed()?);
         command.env_clear().envs(self.invocation.variables.iter().cloned());
         command.current_dir(&self.invocation.directory);
         Ok(command)

@@ -74,7 +74,9 @@ pub(super) fn attempt() -> Result<Progress> {
     if !host.has_data(server) {
         return Err(other_store(&record, "the running member uses another directory"));
     }
-    let others = members::without(&record.targets, &record.target_name);
+    let mut others = members::without(&record.targets, &record.target_name);
+    // Those that the store lists have just been probed.
+    others.retain(|member| !member.is_among(&served.members));
     require_moved_data(&record, &served, &look_at_members(&others, &host.services()))?;
     say(&format!(
         "Verified {server}: it serves the cluster {:x} at revision {}.",

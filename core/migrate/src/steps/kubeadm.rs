@@ -112,6 +112,24 @@ pub(super) fn future_etcd(details: &Details, core: &Service) -> Result<Service> 
     Ok(etcd)
 }
 
+/// Fails unless `etcd` uses the directory of core's last manifest, in which a move out has restored
+/// the data.
+pub(super) fn require_restored_directory(details: &Details, etcd: &Service) -> Result<()> {
+    let Some(text) = details.metastore_configuration.clone() else { return Ok(()) };
+    let core = Service::of_manifest(&Manifest::parse(Path::new(RECORD_FILE), text)?)?;
+    if etcd.data != core.data {
+        fail!(
+            "etcd uses {}, but the moved data is in {}. Keep the clients stopped, correct the \
+             directory in {} and in the ConfigMap kubeadm-config, and repeat the command. If you \
+             have changed the directory on purpose, remove {RECORD_FILE}",
+            etcd.data.display(),
+            core.data.display(),
+            etcd.label
+        );
+    }
+    Ok(())
+}
+
 /// Runs a kubeadm command with the saved configuration on its standard input, and returns its
 /// output.
 fn run_with_config(mut command: Command, details: &Details) -> Result<String> {

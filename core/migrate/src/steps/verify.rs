@@ -3,14 +3,15 @@
 
 use metastore_core::store::directory;
 
-use super::{etcd_data, evidence, health, members};
+use super::{etcd_data, evidence, health, kubeadm, members};
 use crate::cluster::{Client, look_at_members};
 use crate::failure::Result;
 use crate::host::programs::{Progress, wait_until};
 use crate::host::{Host, records};
 use crate::output::say;
 use crate::rules::{
-    Direction, Record, Served, Server, Stage, other_store, require_cluster_id, require_moved_data,
+    Direction, Record, Route, Served, Server, Stage, other_store, require_cluster_id,
+    require_moved_data,
 };
 
 /// Fails if the new server's data directory contains another store than the recorded one. Returns
@@ -19,8 +20,12 @@ pub(super) fn check_stored_data(host: &Host, record: &Record) -> Result<Option<u
     let server = record.direction.target();
     let service = host.service(server)?;
     let data = service.data.display().to_string();
+    let lacks_id = record.evidence.cluster_id.is_none();
+    if lacks_id && record.route == Route::Kubeadm && server == Server::Etcd {
+        kubeadm::require_restored_directory(&record.details, service)?;
+    }
     // Only a member of metastore that copies its data from another one may be empty.
-    let may_be_empty = record.direction == Direction::In && record.evidence.cluster_id.is_none();
+    let may_be_empty = record.direction == Direction::In && lacks_id;
     if !may_be_empty && !host.has_data(server) {
         return Err(other_store(record, &format!("{data} contains none of its data")));
     }
@@ -78,11 +83,12 @@ pub(super) fn attempt() -> Result<Progress> {
     // Those that the store lists have just been probed.
     others.retain(|member| !member.is_among(&served.members));
     require_moved_data(&record, &served, &look_at_members(&others, &host.services()))?;
-    say(&format!(
-        "Verified {server}: it serves the cluster {:x} at revision {}.",
-        client.cluster_id(),
-        served.revision
-    ));
+    let found = format!("the cluster {:x} at revision {}", client.cluster_id(), served.revision);
+    say(&if record.evidence.revision == 0 {
+        format!("{server} serves {found}. The record has no earlier revision to compare that with.")
+    } else {
+        format!("Verified {server}: it serves {found}.")
+    });
     Ok(Progress::Done)
 }
 

@@ -162,9 +162,9 @@ test-hosts: build-static $(released_dir)/metastore-migrate ## Follow the manual 
 	@. .ci/env; export $(call binaries,optimised/debug); \
 	METASTORE_RELEASED_DIR="$(cache)/released" $(pytest) tests/hosts -v $(selection) $(if $(DEBIAN),--debian "$(DEBIAN)")
 
-test-kubeadm: build-static ## Follow the manual on three control plane nodes of kubeadm; ONLY=a,b selects scenarios (needs root, Go and micromamba).
+test-kubeadm: build-static $(released_dir)/metastore-migrate ## Follow the manual on control plane nodes of kubeadm; ONLY=a,b selects scenarios (needs root, Go and micromamba).
 	@. .ci/env; export $(call binaries,optimised/debug); \
-	$(pytest) tests/hosts/kubeadm -v -s --only "$(ONLY)"
+	METASTORE_RELEASED_DIR="$(cache)/released" $(pytest) tests/hosts/kubeadm -v -s --only "$(ONLY)"
 
 test-builds: ## Test the builds that users run: the Dockerfile's images, and `cargo install` (needs root).
 	@$(pytest) tests/kubernetes/pod -v -m 'not extended' --dockerfile --jobs=4

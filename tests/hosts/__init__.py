@@ -1,8 +1,8 @@
 """Runs the manual's procedures on Debian hosts with real systemd.
 
-`make test-hosts` runs all scenarios except those in `kubeadm`, in about 35 minutes. Run it after a change to
-core/packaging, to core/migrate or to a page for hosts. `make test-dist` runs the tests without a marker. The scenarios
-require root, and are skipped without it. They also use Go, mmdebstrap, buildah and micromamba.
+`make test-hosts` runs all scenarios except those in `kubeadm`. Run it after a change to core/packaging, to core/migrate
+or to a page for hosts. `make test-dist` runs the tests without a marker. The scenarios require root, and are skipped
+without it. They also use Go, mmdebstrap, buildah and micromamba.
 
     tests/tools/pytest tests/hosts --only NAME --debian trixie
 

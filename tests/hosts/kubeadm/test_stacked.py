@@ -12,9 +12,10 @@ from hosts.kubeadm.cluster import ETCDCTL, KUBECTL, Cluster
 from hosts.kubeadm.reader import STATE, Reader, missing
 from hosts.kubeadm.writer import Writer
 from hosts.machine.host import Host
+from hosts.manual import released
 from hosts.manual.member import removal
-from hosts.manual.migration import COMPLETE, PROGRAM, Move, Operator
-from hosts.manual.moves import CANCEL_DISCARDING, TO_ETCD, UNDO_START, UNDO_STOP
+from hosts.manual.migration import COMPLETE, EXPORT, PROGRAM, Move, Operator
+from hosts.manual.moves import CANCEL, CANCEL_DISCARDING, TO_ETCD, UNDO_DISCARDING, UNDO_START, UNDO_STOP
 from hosts.stage import Stage
 
 pytestmark = [pytest.mark.extended, pytest.mark.named]
@@ -41,6 +42,11 @@ stop_pod etcd
 cp -a /var/lib/etcd /var/lib/edited &&
 sed -i -e 's|/var/lib/etcd|/var/lib/edited|' -e '/--data-dir/a\\    - --quota-backend-bytes=4000000000' etcd.yaml &&
 mv etcd.yaml kube-apiserver.yaml manifests/
+"""
+CORRECT_DIRECTORY = """
+cd /etc/kubernetes
+stop_pod etcd
+sed -i 's|/var/lib/etcd|/var/lib/edited|' etcd.yaml && mv etcd.yaml manifests/
 """
 SWAP = """
 cd /etc/kubernetes
@@ -160,6 +166,54 @@ def test_kubeadm_starts_no_api_server_on_other_data(stage: Stage) -> None:
     first.run("grep quota-backend-bytes=3000000000 /etc/kubernetes/manifests/etcd.yaml")
     cluster.check_members(is_core=False)
     cluster.kubectl("get configmaps after-the-edit in-core")
+
+
+@released.REQUIRED
+def test_kubeadm_continues_moves_of_the_last_release(stage: Stage) -> None:
+    cluster = Cluster(stage, supplies.OLD)
+    first = cluster.first
+    hands = operator(cluster)
+    provide(first)
+    released.install(first)
+    first.run(f"ln -s /opt/{cluster.release.etcd}/etcdutl /usr/local/bin/")
+    written = []
+
+    def begin(blocks: Move, steps: int) -> None:
+        written.append(f"before-{len(written)}")
+        until(lambda: cluster.kubectl(f"create configmap {written[-1]}"), "the API server accepts a write")
+        first.run(f"rm -f {EXPORT}")
+        for block in [blocks.prepare, STOP_API_SERVER, blocks.stop, blocks.convert, blocks.start][:steps]:
+            hands.run(released.block(block))
+
+    def expect(*blocks: str, is_core: bool) -> None:
+        for block in (*blocks, START_API_SERVER):
+            hands.run(block)
+        cluster.check_members(is_core)
+        cluster.kubectl(f"get configmaps {' '.join(written)}")
+
+    for steps in (4, 5):
+        begin(TO_CORE, steps)
+        expect(UNDO_STOP, UNDO_DISCARDING, is_core=False)
+    for steps in (1, 4, 5):
+        for blocks in (TO_CORE, TO_ETCD):
+            begin(blocks, steps)
+            hands.follow_messages(first)
+            configure(cluster, is_core=blocks is TO_CORE)
+            expect(is_core=blocks is TO_CORE)
+
+    Reader().enter(first, EDIT_DIRECTORY)
+    begin(TO_CORE, 5)
+    expect(is_core=True)
+    begin(TO_ETCD, 4)
+    expect(CANCEL, is_core=True)
+
+    # That program starts etcd in the directory of kubeadm's configuration, which has the data from before the edit.
+    begin(TO_ETCD, 5)
+    hands.is_refused(first, START_API_SERVER, "etcd uses /var/lib/etcd, but the moved data is in /var/lib/edited")
+    assert COMPLETE not in first.run(f"{PROGRAM} status")
+    Reader().enter(first, CORRECT_DIRECTORY)
+    assert "no earlier revision to compare" in hands.run(START_API_SERVER)
+    expect(is_core=False)
 
 
 def provide(host: Host) -> None:

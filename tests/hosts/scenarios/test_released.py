@@ -1,28 +1,21 @@
 """Moves that the program of the last release has begun, and that this one finishes or undoes."""
 
-import os
-from pathlib import Path
-
 import pytest
 
-from hosts.manual import moves
+from hosts.manual import moves, released
 from hosts.manual.migration import COMPLETE, EXPORT, PROGRAM, Move
 from hosts.manual.moves import CANCEL, TO_ETCD, TO_ETCDS_UNIT, TO_OWN_UNITS, operator
 from hosts.manual.procedures import Members, debian_etcd, expect, write
 from hosts.stage import Stage
 
-RELEASED = Path(os.environ.get("METASTORE_RELEASED_DIR", "/nonexistent"), "45409309", PROGRAM)
-pytestmark = [
-    pytest.mark.extended,
-    pytest.mark.skipif(not RELEASED.exists(), reason="`make test-hosts` builds the program of the last release"),
-]
+pytestmark = [pytest.mark.extended, released.REQUIRED]
 ROUTES = pytest.mark.parametrize("blocks", [TO_OWN_UNITS, TO_ETCDS_UNIT], ids=["own_units", "etcds_unit"])
 
 
 def with_both_programs(stage: Stage, count: int) -> Members:
     members = debian_etcd(stage, count)
     for member in members:
-        member.host.copy(RELEASED, "/opt")
+        released.install(member.host)
     return members
 
 
@@ -35,7 +28,7 @@ def begin(members: Members, blocks: Move, steps: int) -> None:
     everywhere = [*first, converter, *last]
     plan = [(blocks.prepare, everywhere), (blocks.stop, everywhere), (blocks.convert, [converter])]
     for block, hosts in [*plan, (blocks.start, [converter])][:steps]:
-        hands.run(f"/opt/{block}", *hosts)
+        hands.run(released.block(block), *hosts)
 
 
 @ROUTES

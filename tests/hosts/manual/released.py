@@ -1,0 +1,21 @@
+"""The metastore-migrate of the last release, which begins moves that this one must finish or undo."""
+
+import os
+from pathlib import Path
+
+import pytest
+
+from hosts.machine.host import Host
+from hosts.manual.migration import PROGRAM
+
+_BUILT = Path(os.environ.get("METASTORE_RELEASED_DIR", "/nonexistent"), "45409309", PROGRAM)
+REQUIRED = pytest.mark.skipif(not _BUILT.exists(), reason="the make target builds the program of the last release")
+
+
+def install(host: Host) -> None:
+    host.copy(_BUILT, "/opt")
+
+
+def block(text: str) -> str:
+    """The manual's block, with the released program."""
+    return f"/opt/{text}"

@@ -127,7 +127,7 @@ def test_kubeadm_starts_no_api_server_on_other_data(stage: Stage) -> None:
     first = cluster.first
     hands = operator(cluster)
     provide(first)
-    first.run(f"ln -s /opt/{cluster.release.etcd}/etcdutl /usr/local/bin/")
+    link_etcdutl(cluster)
     Reader().enter(first, EDIT_DIRECTORY)
     until(lambda: cluster.kubectl("create configmap after-the-edit"), "the API server runs again")
 
@@ -175,7 +175,7 @@ def test_kubeadm_continues_moves_of_the_last_release(stage: Stage) -> None:
     hands = operator(cluster)
     provide(first)
     released.install(first)
-    first.run(f"ln -s /opt/{cluster.release.etcd}/etcdutl /usr/local/bin/")
+    link_etcdutl(cluster)
     written = []
 
     def begin(blocks: Move, steps: int) -> None:
@@ -300,5 +300,9 @@ def provide_etcdutl(cluster: Cluster) -> None:
     hands.is_refused(cluster.first, TO_ETCD.prepare, "install the etcdutl of")
     cluster.first.run("ln -s /opt/etcd/etcdutl /usr/local/bin/")
     hands.is_refused(cluster.first, TO_ETCD.prepare, "install the etcdutl of")
+    link_etcdutl(cluster)
+
+
+def link_etcdutl(cluster: Cluster) -> None:
     for host in cluster.nodes:
         host.run(f"ln -sf /opt/{cluster.release.etcd}/etcdutl /usr/local/bin/")

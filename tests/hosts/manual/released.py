@@ -1,14 +1,12 @@
 """The metastore-migrate of the last release, which begins moves that this one must finish or undo."""
 
-import os
-from pathlib import Path
-
 import pytest
+from framework.last_release import PROGRAMS
 
 from hosts.machine.host import Host
 from hosts.manual.migration import PROGRAM
 
-_BUILT = Path(os.environ.get("METASTORE_RELEASED_DIR", "/nonexistent"), "45409309", PROGRAM)
+_BUILT = PROGRAMS / PROGRAM
 REQUIRED = pytest.mark.skipif(not _BUILT.exists(), reason="the make target builds the program of the last release")
 
 

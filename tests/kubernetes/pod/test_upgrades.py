@@ -1,11 +1,11 @@
 """Upgrades from the last release, with its own chart, Dockerfile and programs."""
 
 import fcntl
-import os
 from pathlib import Path
 
 import pytest
 from framework.commands import command
+from framework.last_release import PROGRAMS, RELEASE
 from framework.waiting import until
 
 from kubernetes.pod.harness import faults
@@ -18,18 +18,15 @@ from kubernetes.pod.test_rollouts import stands_still
 
 pytestmark = pytest.mark.extended
 
-RELEASE = "45409309"
-
 
 def released_chart(at: Release) -> Path:
     """Loads the images of the release and returns its chart. Their tag is the commit, as the version may be ours."""
-    programs = Path(os.environ.get("METASTORE_RELEASED_DIR", "/nonexistent")) / RELEASE
-    if not all((programs / f"metastore-{it}").exists() for it in images.PARTS):
+    if not all((PROGRAMS / f"metastore-{it}").exists() for it in images.PARTS):
         pytest.skip(f"METASTORE_RELEASED_DIR must contain a directory {RELEASE} with both programs of that commit")
     # Tests run side by side, and they would build and import the same archives.
     with open(HOME / "images.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        images.load(images.build(programs, command("git", "-C", ROOT, "show", f"{RELEASE}:Dockerfile")), RELEASE)
+        images.load(images.build(PROGRAMS, command("git", "-C", ROOT, "show", f"{RELEASE}:Dockerfile")), RELEASE)
     return chart_archive(at)
 
 
